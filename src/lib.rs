@@ -48,10 +48,12 @@
 //!
 //! Each operation returns exactly one result. An [`Error`] names the operation and the path, and
 //! its [`outcome`](Error::outcome) is one of three: the request was [never sent](Outcome::NotSent),
-//! it was [refused](Outcome::Rejected), or it was sent and its result is
-//! [unknown](Outcome::Unknown). No operation sends its request twice, with one exception: servers
-//! before ZooKeeper 3.5 refuse the current form of a `create`, and of a transaction that creates
-//! nodes. The client then sends the request again in its older form.
+//! it was [refused](Outcome::Rejected), or the result is [unknown](Outcome::Unknown). If a call
+//! consists of several requests, the [`Outcome`] describes all of them together.
+//!
+//! No basic operation sends its request twice, with one exception: servers before ZooKeeper 3.5
+//! refuse the current form of a `create`, and of a transaction that creates nodes. The client then
+//! sends the request again in its older form.
 //!
 //! Besides the errors that a method documents, every request can fail with `ConnectionLoss`, with
 //! `Overloaded`, with `Timeout` if the caller has set a timeout, or because the session has ended
@@ -290,6 +292,7 @@ pub mod task {
 #[doc(hidden)]
 pub mod __private {
     pub use crate::connect::options::service::contender_name;
+    pub use crate::error::whole_call::{may_have_changed, set_earlier_effect};
     pub use crate::framework::after_sync::{find_own, find_own_sequential, read_after_sync};
     pub use crate::framework::late::{LATE_MAX, SendMark};
     pub use crate::framework::sweeper::{CleanupOp, OrphanNode, Ownership};
@@ -303,5 +306,10 @@ pub mod __private {
     /// Returns the ACL that `client` gives to new nodes.
     pub fn default_acl(client: &crate::Client) -> &[crate::Acl] {
         &client.default_acl
+    }
+
+    /// Returns how long `connect` waits for a session.
+    pub fn connect_timeout(options: &crate::ConnectOptions) -> std::time::Duration {
+        options.connect_timeout
     }
 }

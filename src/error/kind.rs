@@ -8,6 +8,9 @@ use crate::session::Ending;
 
 /// The kind of a failure. An application can match on it to decide how to react.
 ///
+/// The kind describes the request that has failed. If a call consists of several requests, only the
+/// error's [`Outcome`](crate::Outcome) says whether an earlier one may have taken effect.
+///
 /// ```no_run
 /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
 /// use znode::{CreateMode, ErrorKind};

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use super::whole_call::may_have_changed;
 use super::{Error, ErrorKind, Outcome};
 use crate::types::path;
 
@@ -77,6 +78,19 @@ impl Error {
             _ if self.hint == Some(Hint::OwnThread) => {
                 Some("the tokio runtime of this client has ended, or its task has panicked")
             }
+            // The usual texts would say that nothing was written, or advise a retry.
+            (ErrorKind::QuotaExceeded, _) if self.has_earlier_effect => {
+                Some("a request exceeds a quota")
+            }
+            (ErrorKind::Overloaded, _) if self.has_earlier_effect => {
+                Some("too many requests are waiting in this client or at the server")
+            }
+            (ErrorKind::ConnectionLoss, Outcome::NotSent) if self.has_earlier_effect => {
+                Some("the connection was lost")
+            }
+            (ErrorKind::Conflict, _) if self.has_earlier_effect => {
+                Some("other clients keep changing the nodes that this transaction reads")
+            }
             // A recipe has refused the write, not a server.
             (ErrorKind::QuotaExceeded, Outcome::NotSent) => Some("not sent"),
             (ErrorKind::Overloaded, Outcome::NotSent) => {
@@ -97,8 +111,9 @@ impl Error {
                 _ => "the server refuses the arguments as invalid; its log may say why",
             }),
             (ErrorKind::InvalidAcl, Outcome::Rejected) => Some(
-                "the server refuses the ACL; check its schemes and ids; the scheme \
-                 `auth` works only after this client has authenticated",
+                "the server refuses the ACL; Acl::creator_all needs an identity, as does any entry \
+                 with the scheme `auth`, so check that this client has authenticated; otherwise \
+                 check the ACL's schemes and ids",
             ),
             (ErrorKind::ConnectionLoss, Outcome::NotSent) => {
                 Some("not sent: the connection was lost")
@@ -121,9 +136,7 @@ impl Error {
             (ErrorKind::InvalidData, _) => match self.op {
                 "create" | "set_data" => Some("the value cannot be encoded"),
                 "quota" => Some("the quota cannot be decoded"),
-                op if op == "watch_data" || only_reads(op) => {
-                    Some("the node's data cannot be decoded")
-                }
+                op if only_reads(op) => Some("the node's data cannot be decoded"),
                 _ => None,
             },
             _ => None,
@@ -185,8 +198,7 @@ impl fmt::Display for Error {
             (None, _, _) => write!(f, "{reason}")?,
         }
 
-        // A read changes nothing, so its unknown outcome needs no warning.
-        if self.outcome == Outcome::Unknown && !only_reads(self.op) {
+        if may_have_changed(self) {
             f.write_str("; the operation may have taken effect")?;
         }
 
@@ -204,7 +216,8 @@ impl fmt::Display for Error {
 }
 
 /// Returns whether the client's method `op` changes no node, whatever its outcome.
-fn only_reads(op: &str) -> bool {
+pub(super) fn only_reads(op: &str) -> bool {
     op.starts_with("get_")
         || matches!(op, "exists" | "sync" | "multi_read" | "who_am_i" | "quota" | "add_auth")
+        || matches!(op, "add_watch" | "remove_watches" | "watch" | "watch_data" | "remove")
 }

@@ -6,6 +6,7 @@ mod kind;
 mod message;
 pub mod refusals;
 pub(crate) mod tls;
+pub(crate) mod whole_call;
 
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -61,7 +62,10 @@ pub struct Error {
     op: &'static str,
     path: Option<Box<str>>,
     op_index: Option<usize>,
+    /// The outcome of the request that has failed.
     outcome: Outcome,
+    /// Whether an earlier step of the same call may have taken effect.
+    has_earlier_effect: bool,
     /// Whether the node that is missing is the parent of the node to be created.
     is_parent_missing: bool,
     /// What the failed operation of a transaction does to its node.
@@ -78,7 +82,24 @@ pub struct Error {
 )]
 struct MissingChroot(Path);
 
-/// Whether a failed operation has taken effect.
+/// Whether a failed call has taken effect.
+///
+/// The outcome describes the whole call, not only its last request. Once a call may have made any
+/// part of the change that you asked for, or has begun work that you gave it, each of its errors is
+/// [`Unknown`](Self::Unknown), unless the call has proven the opposite. The error's kind still says
+/// why the call has ended. For example, a `delete_all` that is denied half way returns `NoAuth` with
+/// the outcome `Unknown`.
+///
+/// These steps do not count as a change, so they may have happened after any outcome:
+///
+/// - reads and watches, and closures that compute a write, such as those of `update` and `transact`;
+/// - changes of the recipes' ephemeral nodes: locking, releasing, joining and leaving;
+/// - the creation of parents, including `ensure_path`;
+/// - the recipes' bookkeeping, such as witnesses, the record of a lock's last holder, skipped ids,
+///   and the delivery counts and dead letters of a queue's `take`.
+///
+/// An outcome says nothing about earlier calls. If a lock's `release` fails with `NotSent`, the
+/// writes that you have made under that lock still stand.
 ///
 /// ```no_run
 /// # async fn example(client: znode::Client) {
@@ -94,11 +115,12 @@ struct MissingChroot(Path);
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Outcome {
-    /// The request was not sent. It did not take effect, and can be retried safely.
+    /// A request was not sent. The call did not take effect, and can be retried safely.
     NotSent,
-    /// A server refused the request: it did not take effect.
+    /// A server refused a request. The call did not take effect.
     Rejected,
-    /// The request was sent, but no reply came. It may or may not have taken effect.
+    /// The call may have taken effect, wholly or partly: a request got no reply, or the call failed
+    /// after it had begun its change or its work.
     Unknown,
 }
 
@@ -146,9 +168,9 @@ impl Error {
         self.op_index
     }
 
-    /// Returns whether the operation may have taken effect.
+    /// Returns whether the call may have taken effect.
     pub fn outcome(&self) -> Outcome {
-        self.outcome
+        if self.has_earlier_effect { Outcome::Unknown } else { self.outcome }
     }
 
     /// Returns whether the session has ended. If so, every later operation of this client fails,
@@ -220,6 +242,7 @@ impl Error {
             path: None,
             op_index: None,
             outcome,
+            has_earlier_effect: false,
             is_parent_missing: false,
             action: None,
             hint: None,
@@ -299,7 +322,8 @@ impl Error {
         self.renamed(op, path).but_unknown()
     }
 
-    /// Marks the outcome as unknown, for an operation that consists of several requests.
+    /// Marks the outcome of the request itself as unknown, because its reply is missing. For an
+    /// earlier step of the call, there is [`unknown_if`](Self::unknown_if).
     pub(crate) fn but_unknown(mut self) -> Self {
         self.outcome = Outcome::Unknown;
         self

@@ -5,10 +5,13 @@ use futures::future::join_all;
 use super::resends::ATTEMPTS_MAX;
 use super::retry_idempotent::{is_transient, transient_policy};
 use crate::client::Client;
+use crate::error::whole_call::may_have_changed;
 use crate::error::{Error, ErrorKind, Outcome};
 use crate::ops::{Op, op_len};
 use crate::proto::Version;
 use crate::types::path;
+
+const NAME: &str = "delete_all";
 
 /// The maximum number of nodes that one transaction deletes: far below the limits of a server, and
 /// enough for few round trips.
@@ -58,22 +61,27 @@ impl Client {
     /// `NoNode` if the node did not exist when this method was called; `NotEmpty` if other clients
     /// keep creating children; `NoAuth`, with the path of the node that cannot be deleted or
     /// listed; `BadArguments` for the root, before anything is sent; `ConnectionLoss` after 20
-    /// lost connections without progress; the end of the session. After each error but `NoNode` and
-    /// `BadArguments`, a part of the tree may have been deleted.
+    /// lost connections without progress; the end of the session. If a part of the tree may have
+    /// been deleted, the [`Outcome`] is `Unknown`.
     ///
     /// # Cancel safety
     /// If the future is dropped, requests that are already queued are still executed; the other
     /// nodes remain.
     #[doc(alias("deletingChildrenIfNeeded", "deleteRecursive", "deleteall"))]
     pub async fn delete_all(&self, path: &str) -> Result<(), Error> {
-        const NAME: &str = "delete_all";
-
         path::validate(path).map_err(|invalid| Error::invalid_path(NAME, invalid))?;
         if path == "/" {
             let message = "the root cannot be deleted".to_owned();
             return Err(Error::bad_arguments(NAME, message).with_path(Some(path)));
         }
 
+        let mut may_have_deleted = false;
+        let deleted = self.delete_in_rounds(path, &mut may_have_deleted).await;
+        deleted.map_err(|error| error.unknown_if(may_have_deleted))
+    }
+
+    /// Lists and deletes the tree until it is gone.
+    async fn delete_in_rounds(&self, path: &str, may_have_deleted: &mut bool) -> Result<(), Error> {
         let mut round = 1;
         let mut has_existed = false;
         let mut limit = BatchLimit { nodes_max: BATCH_NODES_MAX, connection_losses: 0 };
@@ -83,7 +91,7 @@ impl Client {
             let result = match self.descendants(path).await {
                 Ok(paths) => {
                     has_existed = true;
-                    self.delete_bottom_up(&paths, &mut limit).await
+                    self.delete_bottom_up(&paths, &mut limit, may_have_deleted).await
                 }
                 Err(error) => Err(error),
             };
@@ -145,6 +153,7 @@ impl Client {
         &self,
         paths: &[String],
         limit: &mut BatchLimit,
+        may_have_deleted: &mut bool,
     ) -> Result<(), Error> {
         let len_without_path = op_len(self, &Op::delete("", Version::ANY));
         let mut remaining = paths;
@@ -156,12 +165,13 @@ impl Client {
 
             let ops = batch.iter().rev().map(|path| Op::delete(path, Version::ANY));
             match self.multi(ops).await {
-                Ok(_) => {}
+                Ok(_) => *may_have_deleted = true,
                 // Another client has changed one of the nodes, which fails the whole batch.
                 Err(error) if matches!(error.kind(), ErrorKind::NoNode | ErrorKind::NotEmpty) => {
-                    self.delete_each(batch).await?;
+                    self.delete_each(batch, may_have_deleted).await?;
                 }
                 Err(error) => {
+                    *may_have_deleted |= may_have_changed(&error);
                     // The request may have been too long for the server.
                     if error.outcome() == Outcome::Unknown {
                         limit.nodes_max = len.div_ceil(2);
@@ -178,10 +188,20 @@ impl Client {
 
     /// Deletes the nodes of a batch one by one, after the transaction for the whole batch has
     /// failed because another client has changed a node.
-    async fn delete_each(&self, batch: &[String]) -> Result<(), Error> {
+    async fn delete_each(
+        &self,
+        batch: &[String],
+        may_have_deleted: &mut bool,
+    ) -> Result<(), Error> {
         let requests: Vec<_> =
             batch.iter().rev().map(|path| self.delete(path, Version::ANY)).collect();
-        for result in join_all(requests).await {
+        let results = join_all(requests).await;
+        // The server also executes the requests behind one that it refuses.
+        for result in &results {
+            *may_have_deleted |= result.as_ref().err().is_none_or(may_have_changed);
+        }
+
+        for result in results {
             if let Err(error) = result
                 && error.kind() != ErrorKind::NoNode
             {

@@ -40,6 +40,7 @@ impl Client {
     ///
     /// # Errors
     /// A server's refusal, such as `NoNode`, `NotEmpty` or `NoAuth`, or the end of the session.
+    /// After a lost reply, the [`Outcome`] of each error is `Unknown`.
     ///
     /// # Cancel safety
     /// Dropping the future does not stop the deletion; a refusal other than `NoNode` is then logged
@@ -112,7 +113,7 @@ async fn retry_delete(client: &Client, path: &str, mut reply: Reply<()>) -> Resu
                 return Err(caller_error(error, path, may_have_deleted));
             }
             Err(error) if error.kind() == ErrorKind::NoNode && may_have_deleted => return Ok(()),
-            result => return result,
+            result => return result.map_err(|error| error.unknown_if(may_have_deleted)),
         }
     }
 }

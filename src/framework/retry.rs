@@ -9,6 +9,7 @@ use backoff::backoff::Backoff;
 use backoff::exponential::ExponentialBackoff;
 
 use crate::client::Client;
+use crate::error::whole_call::may_have_changed;
 use crate::error::{Error, ErrorKind, Outcome};
 use crate::types::backoff::jittered;
 
@@ -75,6 +76,9 @@ impl RetryPolicy {
     /// effect is retried: see [`Error::is_safe_to_retry`]. So a read whose reply was lost is not
     /// retried; use [`Client::retry_idempotent`] for reads.
     ///
+    /// This method sees only the errors of `op`. So let `op` make at most one write, as its last
+    /// request. Otherwise, an error after a successful write repeats that write, or hides it.
+    ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
     /// use std::time::Duration;
@@ -119,7 +123,8 @@ impl RetryPolicy {
     /// ```
     ///
     /// # Errors
-    /// The error of the final attempt.
+    /// The error of the final attempt. Its [`Outcome`] is `Unknown` if the write of any attempt may
+    /// have been executed. As with [`run`](Self::run), that write must be the last request of `op`.
     ///
     /// # Cancel safety
     /// The same as that of `op`. At most one call of `op` is running at a time.
@@ -133,10 +138,15 @@ impl RetryPolicy {
         F: Future<Output = Result<T, Error>>,
     {
         let mut retries = self.retries();
+        let mut may_be_done = false;
         loop {
             match op().await {
-                Err(error) if should_retry(&error) => retries.pause(client, error).await?,
-                result => return result,
+                Err(error) if should_retry(&error) => {
+                    let error = error.unknown_if(may_be_done);
+                    may_be_done = may_have_changed(&error);
+                    retries.pause(client, error).await?;
+                }
+                result => return result.map_err(|error| error.unknown_if(may_be_done)),
             }
         }
     }
@@ -202,7 +212,8 @@ impl Retries {
     /// Counts a failed attempt, and waits until it is time for the next attempt.
     ///
     /// # Errors
-    /// `error`, the error of the failed attempt, if the policy allows no further attempt.
+    /// `error`, the error of the failed attempt, if the policy allows no further attempt. It is
+    /// returned unchanged, so its outcome says nothing about the earlier attempts of your loop.
     ///
     /// # Cancel safety
     /// If the future is dropped, the failed attempt still counts.
@@ -268,7 +279,7 @@ impl Error {
     pub fn is_safe_to_retry(&self) -> bool {
         match self.kind() {
             ErrorKind::ConnectionLoss => self.outcome() == Outcome::NotSent,
-            ErrorKind::Overloaded => true,
+            ErrorKind::Overloaded => self.outcome() != Outcome::Unknown,
             _ => false,
         }
     }

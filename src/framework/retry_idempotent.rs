@@ -7,6 +7,7 @@ use futures::future::{BoxFuture, FutureExt};
 
 use crate::client::Client;
 use crate::error::refusals::ErrorClass;
+use crate::error::whole_call::may_have_changed;
 use crate::error::{Error, ErrorKind};
 use crate::framework::retry::{Retries, RetryPolicy};
 
@@ -95,7 +96,12 @@ impl Client {
     /// Calls `op`, and retries it if the connection was lost or too many requests are queued
     /// ([`Overloaded`](crate::ErrorKind::Overloaded)). Stops when a server has replied or the
     /// session has ended. Use this method for reads, and for idempotent writes: those that do no
-    /// harm when they are executed twice.
+    /// harm when they are executed twice or late, even after other clients have written in between.
+    /// A `set_data` with an expected version is idempotent. One with `Version::ANY` is not, because
+    /// its second copy can overwrite another client's newer data.
+    ///
+    /// This method sees only the errors of `op`. So let `op` make at most one write, as its last
+    /// request. Otherwise, the error's outcome can hide a write that has succeeded.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
@@ -106,7 +112,8 @@ impl Client {
     ///
     /// # Errors
     /// A server's refusal, or the end of the session. `AnswerTooLarge` if `op` is a read, and
-    /// several connections were lost while its reply arrived.
+    /// several connections were lost while its reply arrived. The [`Outcome`](crate::Outcome) is
+    /// `Unknown` if the write of any attempt may have been executed.
     ///
     /// # Cancel safety
     /// The same as that of `op`. At most one call of `op` is running at a time.
@@ -115,10 +122,14 @@ impl Client {
         F: Future<Output = Result<T, Error>>,
     {
         let mut backoff = RetryBackoff::new(0);
+        let mut may_be_done = false;
         loop {
             match op().await {
-                Err(error) if is_transient(&error) => backoff.wait(self, &error).await,
-                result => return result,
+                Err(error) if is_transient(&error) => {
+                    may_be_done |= may_have_changed(&error);
+                    backoff.wait(self, &error).await;
+                }
+                result => return result.map_err(|error| error.unknown_if(may_be_done)),
             }
         }
     }
@@ -126,20 +137,22 @@ impl Client {
     /// Does what [`retry_idempotent`](Self::retry_idempotent) does, and also retries `op` while the
     /// server is read-only. Use this method for writes that must be executed sooner or later. If
     /// the reply to an attempt is lost, the next attempt can fail because the lost one has taken
-    /// effect: a `delete`, for example, then returns `NoNode`.
+    /// effect: a `delete`, for example, then returns `NoNode`, with the outcome `Unknown`.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
-    /// use znode::Version;
-    ///
-    /// let stop = || client.set_data("/state", "stopped", Version::ANY);
+    /// let (_, stat) = client.retry_idempotent(|| client.get_data("/state")).await?;
+    /// // The version keeps a second copy from overwriting another client's newer state.
+    /// let stop = || client.set_data("/state", "stopped", stat.version);
     /// client.retry_idempotent_write(stop).await?;
     /// # Ok(())
     /// # }
     /// ```
     ///
     /// # Errors
-    /// A server's refusal, or the end of the session.
+    /// A server's refusal, or the end of the session. The [`Outcome`](crate::Outcome) is `Unknown`
+    /// if the write of any attempt may have been executed. That must be the only write of `op`, and
+    /// its last request.
     ///
     /// # Cancel safety
     /// The same as that of `op`. At most one call of `op` is running at a time.
@@ -148,15 +161,17 @@ impl Client {
         F: Future<Output = Result<T, Error>>,
     {
         let mut backoff = RetryBackoff::new(0);
+        let mut may_be_done = false;
         loop {
             match op().await {
                 Err(error) if is_transient_for_write(&error) => {
+                    may_be_done |= may_have_changed(&error);
                     backoff.wait(self, &error).await;
                     if error.kind() == ErrorKind::NotReadOnly {
                         self.until_writable().await;
                     }
                 }
-                result => return result,
+                result => return result.map_err(|error| error.unknown_if(may_be_done)),
             }
         }
     }

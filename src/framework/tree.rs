@@ -136,7 +136,8 @@ impl Client {
     /// # Errors
     /// As [`multi`](Self::multi): `NodeExists`, `NoNode`, `NoAuth`, `TooLarge`. After an error, the
     /// earlier transactions remain, so a part of the tree can exist. After `ConnectionLoss`, the
-    /// nodes of the transaction whose reply was lost can exist, too.
+    /// nodes of the transaction whose reply was lost can exist, too. In both cases, the
+    /// [`Outcome`](crate::Outcome) is `Unknown`.
     ///
     /// # Cancel safety
     /// If the future is dropped, the transaction that is queued is still executed; the other nodes
@@ -147,6 +148,7 @@ impl Client {
         let bytes_max = self.batch_bytes_max(BATCH_BYTES_MAX);
         let mut batch = Vec::new();
         let mut batch_bytes = 0;
+        let mut has_created = false;
         // The highest sequence number below each parent, by the parent's relative path.
         let mut highest_numbers = BTreeMap::<&str, u32>::new();
         // The last node whose number is above `SEQUENCE_MAX`.
@@ -171,17 +173,19 @@ impl Client {
             let is_full = batch.len() >= BATCH_NODES_MAX || batch_bytes + len > bytes_max;
             // A node that exceeds the limit by itself gets its own transaction.
             if is_full && !batch.is_empty() {
-                self.multi(batch.drain(..)).await?;
+                self.multi(batch.drain(..)).await.map_err(|error| error.unknown_if(has_created))?;
+                has_created = true;
                 batch_bytes = 0;
             }
             batch_bytes += len;
             batch.push(create);
         }
-        self.multi(batch).await?;
+        self.multi(batch).await.map_err(|error| error.unknown_if(has_created))?;
 
         // Otherwise new sequential nodes would overtake the imported ones, or collide with them.
         for (parent, highest) in highest_numbers {
-            self.advance_sequence(&path::join(path, parent), highest).await?;
+            let advanced = self.advance_sequence(&path::join(path, parent), highest).await;
+            advanced.map_err(|error| error.unknown_if(true))?;
         }
         if let Some(path) = too_high_path {
             tracing::warn!(path, "new sequential nodes get lower numbers than this imported node");

@@ -91,6 +91,7 @@ async fn a_creator_only_acl_requires_an_authenticated_client() {
     let error = soon(create).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::InvalidAcl);
     assert_eq!(error.path(), Some("/a"));
+    assert!(error.to_string().contains("Acl::creator_all needs an identity"), "{error}");
 }
 
 #[tokio::test]

@@ -41,5 +41,5 @@ pub use transaction_log::longest_transaction;
 pub use waiting::{
     GUARD, Soon, Task, drop_at, ignore_stalls, in_time, is_pending, reach, soon, spawn,
 };
-pub use wire::{Handshake, Wire};
+pub use wire::{CutPoint, Handshake, Wire};
 pub use witness::is_fence;

@@ -63,8 +63,8 @@ struct Control {
     frame_len_max: Option<usize>,
     /// How often all connections were cut. A connection ends when this number rises.
     cuts: u64,
-    /// The operation at whose next request, or its reply, the connections are cut.
-    trap: Option<(OpCode, Trap)>,
+    /// The request at which the connections are cut.
+    trap: Option<(Trap, CutPoint)>,
     /// Operations that the server seems not to know.
     unlearned: Vec<OpCode>,
     /// Operations at which the server seems to close the connection, alone and in transactions.
@@ -74,8 +74,8 @@ struct Control {
     /// A text in the replies and notifications, and another one of the same length that replaces
     /// it.
     renamed: Option<(&'static str, &'static str)>,
-    /// The request whose reply is cut off.
-    cut_off: Option<Xid>,
+    /// The request before or after whose reply the connections are cut.
+    cut_off: Option<(Xid, CutPoint)>,
     /// The numbers of the requests that the server seems to throttle.
     throttled: Range<usize>,
     /// The throttled requests whose replies have not passed yet.
@@ -97,10 +97,24 @@ struct Counts {
     notifications: usize,
 }
 
+/// Selects a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Trap {
-    Request,
-    Reply,
+    /// The next one of this operation.
+    Op(OpCode),
+    /// The one with this number, as [`Wire::requests`] counts them.
+    Number(usize),
+}
+
+/// The moment in a request's round trip at which its connection is cut.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CutPoint {
+    /// The server does not get the request.
+    BeforeArrival,
+    /// The request takes effect, but the client gets no reply.
+    BeforeReply,
+    /// The reply is the last frame that the client gets.
+    AfterReply,
 }
 
 /// What a client sent in its handshake.
@@ -170,12 +184,24 @@ impl Wire {
     /// Cuts the connections in place of the reply to the next request of this operation. The
     /// request takes effect.
     pub fn cut_before_reply(&self, op: OpCode) {
-        self.update(|control| control.trap = Some((op, Trap::Reply)));
+        self.update(|control| control.trap = Some((Trap::Op(op), CutPoint::BeforeReply)));
     }
 
     /// Cuts the connections before the next request of this operation reaches the server.
     pub fn cut_before_arrival(&self, op: OpCode) {
-        self.update(|control| control.trap = Some((op, Trap::Request)));
+        self.update(|control| control.trap = Some((Trap::Op(op), CutPoint::BeforeArrival)));
+    }
+
+    /// Cuts the connections at the request with this number, as [`requests`](Self::requests) counts
+    /// them.
+    pub fn cut_at(&self, request: usize, point: CutPoint) {
+        self.update(|control| control.trap = Some((Trap::Number(request), point)));
+    }
+
+    /// Waits until the connections have been cut at least once.
+    pub async fn until_cut(&self) {
+        let mut updates = self.control.subscribe();
+        drop(soon(updates.wait_for(|control| control.cuts > 0)).await);
     }
 
     /// Makes the server seem to throttle the requests with these numbers, as
@@ -385,7 +411,10 @@ impl Wire {
             if !answered && self.control.borrow().binds_sessions {
                 frame[PASSWORD].fill(0);
             }
-            if answered && self.is_cut_off(&frame) {
+            if answered && let Some(point) = self.cut_point_of(&frame) {
+                if point == CutPoint::AfterReply {
+                    write_frame(&mut to, &frame).await?;
+                }
                 self.cut();
                 pending::<()>().await;
             }
@@ -466,10 +495,13 @@ impl Wire {
     fn is_trapped(&self, header: &RequestHeader) -> bool {
         let mut trapped = false;
         self.control.send_if_modified(|control| {
-            let trap = control.trap.take_if(|(op, _)| op.code() == header.op);
+            let trap = control.trap.take_if(|(trap, _)| match *trap {
+                Trap::Op(op) => op.code() == header.op,
+                Trap::Number(number) => number == self.requests() && header.xid.0 > 0,
+            });
             match trap {
-                Some((_, Trap::Request)) => trapped = true,
-                Some((_, Trap::Reply)) => control.cut_off = Some(header.xid),
+                Some((_, CutPoint::BeforeArrival)) => trapped = true,
+                Some((_, point)) => control.cut_off = Some((header.xid, point)),
                 None => {}
             }
             trap.is_some()
@@ -494,16 +526,16 @@ impl Wire {
             || ops.is_some_and(|multi| multi.ops.iter().any(|op| is_unanswered(op.op().code())))
     }
 
-    /// Returns whether this frame is the reply that must be cut off. Counts notifications.
-    fn is_cut_off(&self, frame: &[u8]) -> bool {
-        let Ok(header) = Decoder::new(frame).read::<ReplyHeader>() else {
-            return false;
-        };
+    /// Returns where to cut, if this frame is the reply to a trapped request. Counts notifications.
+    fn cut_point_of(&self, frame: &[u8]) -> Option<CutPoint> {
+        let header = Decoder::new(frame).read::<ReplyHeader>().ok()?;
         if header.xid == Xid::NOTIFICATION {
             self.counts.send_modify(|counts| counts.notifications += 1);
         }
-        let is_it = |xid: &mut Xid| *xid == header.xid;
-        self.control.send_if_modified(|control| control.cut_off.take_if(is_it).is_some())
+
+        let (_, point) = self.control.borrow().cut_off.filter(|(xid, _)| *xid == header.xid)?;
+        self.update(|control| control.cut_off = None);
+        Some(point)
     }
 }
 

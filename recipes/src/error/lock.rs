@@ -4,6 +4,7 @@ use std::error::Error as StdError;
 use std::time::Duration;
 use std::{fmt, io};
 
+use znode::__private::set_earlier_effect;
 use znode::{ErrorKind, InvalidPath, Outcome};
 
 use super::{LostReason, RecipeError};
@@ -51,6 +52,8 @@ pub struct LockError {
     cause: Cause,
     /// The number of checks before the caller's operations, in the transaction of a guarded write.
     checks: usize,
+    /// Whether the call had begun its work, or an earlier request may have taken effect.
+    may_be_done: bool,
 }
 
 /// The kind of a [`LockError`]. A caller can handle all errors of one kind in the same way.
@@ -126,6 +129,9 @@ impl LockError {
     }
 
     /// Returns the client's error if it is the cause of this error. Otherwise returns `None`.
+    ///
+    /// That error is about one request. To decide on a retry, use this error's own
+    /// [`outcome`](Self::outcome), which describes the whole call.
     pub fn client_error(&self) -> Option<&znode::Error> {
         match &self.cause {
             Cause::Client(error) => Some(error),
@@ -133,10 +139,11 @@ impl LockError {
         }
     }
 
-    /// Returns whether a guarded write may have taken effect. If it has, the lock was held at that
-    /// time.
+    /// Returns whether the call may have taken effect, by the rule of [`Outcome`]. If a guarded
+    /// write has taken effect, the lock was held at that time.
     pub fn outcome(&self) -> Outcome {
         match (&self.cause, self.kind) {
+            _ if self.may_be_done => Outcome::Unknown,
             (Cause::Client(error), _) => error.outcome(),
             (_, LockErrorKind::Protocol) => Outcome::Unknown,
             _ => Outcome::NotSent,
@@ -163,7 +170,24 @@ impl LockError {
     // ---- constructors -------------------------------------------------------------------------
 
     fn new(kind: LockErrorKind, path: Option<Box<str>>, cause: Cause) -> Self {
-        Self { kind, path, cause, checks: 1 }
+        Self { kind, path, cause, checks: 1, may_be_done: false }
+    }
+
+    /// Marks the outcome as unknown if the call has begun its caller's work, or if an earlier
+    /// request may have taken effect.
+    pub(crate) fn unknown_if(mut self, may_be_done: bool) -> Self {
+        if may_be_done {
+            self.set_may_be_done(true);
+        }
+        self
+    }
+
+    /// Also sets the mark of the client's error, so that its message and `is_safe_to_retry` agree.
+    pub(super) fn set_may_be_done(&mut self, may_be_done: bool) {
+        self.may_be_done = may_be_done;
+        if let Cause::Client(error) = &mut self.cause {
+            set_earlier_effect(error, may_be_done);
+        }
     }
 
     pub(crate) fn invalid_path(invalid: InvalidPath) -> Self {
@@ -278,7 +302,10 @@ impl LockError {
         Self::new(LockErrorKind::Duplicate, Some(path.into()), Cause::None)
     }
 
-    pub(crate) fn client(path: &str, error: znode::Error) -> Self {
+    /// Creates the error for a request that has failed. Its earlier attempts do not count, as with
+    /// [`RecipeError::client`].
+    pub(crate) fn client(path: &str, mut error: znode::Error) -> Self {
+        set_earlier_effect(&mut error, false);
         let cause = Cause::Client(error);
         Self::new(LockErrorKind::Client, Some(path.into()), cause)
     }
@@ -302,10 +329,11 @@ impl From<znode::Error> for LockError {
     }
 }
 
-/// Allows `?` after the loss of a lock, in a function that returns a `LockError`.
+/// Allows `?` after the loss of a lock, in a function that returns a `LockError`. The outcome is
+/// `Unknown`, because the work that the loss has interrupted may have taken effect.
 impl From<LostReason> for LockError {
     fn from(reason: LostReason) -> Self {
-        Self::new(LockErrorKind::LockLost, None, Cause::Lost(reason))
+        Self::new(LockErrorKind::LockLost, None, Cause::Lost(reason)).unknown_if(true)
     }
 }
 
@@ -360,11 +388,18 @@ impl fmt::Display for LockError {
         match (self.source(), self.kind) {
             // For these two kinds, the cause says the same with more detail.
             (Some(cause), LockErrorKind::Client | LockErrorKind::InvalidPath) => {
-                write!(f, "{cause}")
+                write!(f, "{cause}")?;
             }
-            (Some(cause), kind) => write!(f, "{kind}: {cause}"),
-            (None, kind) => write!(f, "{kind}"),
+            (Some(cause), kind) => write!(f, "{kind}: {cause}")?,
+            (None, kind) => write!(f, "{kind}")?,
         }
+
+        // The client's error and the kind `Protocol` have said so already.
+        if self.may_be_done && self.client_error().is_none() && self.kind != LockErrorKind::Protocol
+        {
+            f.write_str("; the operation may have taken effect")?;
+        }
+        Ok(())
     }
 }
 
@@ -394,7 +429,11 @@ mod tests {
              another client deleted this client's node, or the session expired"
         );
         let error = LockError::from(LostReason::SessionExpired);
-        assert_eq!(error.to_string(), "the lock or permit is no longer held: the session expired");
+        assert_eq!(
+            error.to_string(),
+            "the lock or permit is no longer held: the session expired; \
+             the operation may have taken effect"
+        );
         assert!(error.is_session_over());
         let failed = znode::Client::connect("zk1:high").await.unwrap_err();
         assert_eq!(

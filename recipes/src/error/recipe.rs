@@ -3,6 +3,7 @@
 use std::error::Error as StdError;
 use std::{fmt, io};
 
+use znode::__private::{may_have_changed, set_earlier_effect};
 use znode::{ErrorKind, InvalidPath, Outcome};
 
 use crate::error::{LockError, LockErrorKind};
@@ -48,11 +49,15 @@ pub struct RecipeError {
     kind: RecipeErrorKind,
     path: Box<str>,
     cause: Cause,
-    /// Whether a request that was sent before the failure may have taken effect.
+    /// Whether a step before the failure may have taken effect. A supervised call does not begin
+    /// again then.
     pub(crate) may_be_done: bool,
 }
 
 /// The kind of a [`RecipeError`]. A caller can handle all errors of one kind in the same way.
+///
+/// The kind describes the step that has failed. Only the error's [outcome](RecipeError::outcome)
+/// says whether an earlier step of the call may have taken effect.
 ///
 /// ```
 /// use znode_recipes::RecipeErrorKind;
@@ -117,6 +122,9 @@ impl RecipeError {
     }
 
     /// Returns the client's error if it is the cause of this error. Otherwise returns `None`.
+    ///
+    /// That error is about one request. To decide on a retry, use this error's own
+    /// [`outcome`](Self::outcome), which describes the whole call.
     pub fn client_error(&self) -> Option<&znode::Error> {
         match &self.cause {
             Cause::Client(error) => Some(error),
@@ -140,13 +148,13 @@ impl RecipeError {
         }
     }
 
-    /// Returns whether the operation may have taken effect.
+    /// Returns whether the call may have taken effect, by the rule of [`Outcome`].
     pub fn outcome(&self) -> Outcome {
-        match self.client_error() {
+        match &self.cause {
             _ if self.may_be_done => Outcome::Unknown,
-            Some(error) => error.outcome(),
-            None if self.kind == RecipeErrorKind::Protocol => Outcome::Unknown,
-            None => Outcome::NotSent,
+            Cause::Client(error) => error.outcome(),
+            Cause::Lock(error) => error.outcome(),
+            Cause::InvalidPath(_) | Cause::Text(_) => Outcome::NotSent,
         }
     }
 
@@ -242,12 +250,36 @@ impl RecipeError {
 
     /// Marks the outcome as unknown, because an earlier request may have taken effect.
     pub(crate) fn but_unknown(mut self) -> Self {
-        self.may_be_done = true;
+        self.set_may_be_done(true);
         self
     }
 
-    /// Creates the error for a request of a recipe that has failed.
-    pub(crate) fn client(path: &str, error: znode::Error) -> Self {
+    /// Marks the outcome as unknown if an earlier step of the call may have taken effect.
+    pub(crate) fn unknown_if(self, may_be_done: bool) -> Self {
+        if may_be_done { self.but_unknown() } else { self }
+    }
+
+    /// Also sets the mark of the cause, so that its message and `is_safe_to_retry` agree.
+    pub(crate) fn set_may_be_done(&mut self, may_be_done: bool) {
+        self.may_be_done = may_be_done;
+        match &mut self.cause {
+            Cause::Client(error) => set_earlier_effect(error, may_be_done),
+            Cause::Lock(error) => error.set_may_be_done(may_be_done),
+            Cause::InvalidPath(_) | Cause::Text(_) => {}
+        }
+    }
+
+    /// Creates the error for a write that makes the caller's change. All its attempts count.
+    pub(crate) fn of_change(path: &str, error: znode::Error) -> Self {
+        let may_be_done = may_have_changed(&error);
+        Self::client(path, error).unknown_if(may_be_done)
+    }
+
+    /// Creates the error for a request of a recipe that has failed. Its earlier attempts do not
+    /// count, because most writes that a recipe retries concern ephemeral nodes, parents or
+    /// bookkeeping. The others need [`of_change`](Self::of_change).
+    pub(crate) fn client(path: &str, mut error: znode::Error) -> Self {
+        set_earlier_effect(&mut error, false);
         let kind = match error.kind() {
             ErrorKind::InvalidPath => RecipeErrorKind::InvalidPath,
             _ => RecipeErrorKind::Client,
@@ -333,25 +365,25 @@ impl fmt::Display for RecipeError {
         match &self.cause {
             // The client's error contains the path.
             Cause::Client(error) if error.path().is_some() || self.path.is_empty() => {
-                write!(f, "{error}")
+                write!(f, "{error}")?;
             }
-            Cause::Client(error) => write!(f, "{:?}: {error}", self.path),
-            Cause::Lock(error) => write!(f, "{error}"),
-            Cause::InvalidPath(error) => write!(f, "{error}"),
+            Cause::Client(error) => write!(f, "{:?}: {error}", self.path)?,
+            Cause::Lock(error) => write!(f, "{error}")?,
+            Cause::InvalidPath(error) => write!(f, "{error}")?,
             // The description says everything, so the kind is left out.
             Cause::Text(text)
                 if matches!(self.kind, RecipeErrorKind::Conflict | RecipeErrorKind::Lost) =>
             {
-                write!(f, "{:?}: {text}", self.path)
+                write!(f, "{:?}: {text}", self.path)?;
             }
-            Cause::Text(text) => {
-                write!(f, "{:?}: {}: {text}", self.path, self.kind)?;
-                if self.kind == RecipeErrorKind::Protocol {
-                    f.write_str("; the operation may have taken effect")?;
-                }
-                Ok(())
-            }
+            Cause::Text(text) => write!(f, "{:?}: {}: {text}", self.path, self.kind)?,
         }
+
+        // The errors of the client and of a lock have said so already.
+        if self.may_be_done && matches!(self.cause, Cause::InvalidPath(_) | Cause::Text(_)) {
+            f.write_str("; the operation may have taken effect")?;
+        }
+        Ok(())
     }
 }
 

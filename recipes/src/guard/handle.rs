@@ -470,7 +470,12 @@ impl Guard {
     ///
     /// # Errors
     /// `LockLost` if the lock was lost before the work was complete. The work or its output was
-    /// dropped.
+    /// dropped. The [outcome](LockError::outcome) is `Unknown`, because the work may have taken
+    /// effect, wholly or partly.
+    ///
+    /// Only if the lock was lost before this call, the work is never polled, and the outcome is
+    /// `NotSent`. That says nothing about a task that is already running. So spawn a task inside
+    /// the work: `guard.run(async { tokio::spawn(task).await })`.
     ///
     /// # Cancel safety
     /// Dropping the future drops the work.
@@ -490,6 +495,9 @@ impl Guard {
     /// - `LockLost` if the lock was already lost, so that there was nothing to release;
     /// - `Client` if the server refuses to delete the node. The deletion is then retried in the
     ///   background.
+    ///
+    /// The error's outcome concerns only the release. Writes under the lock that have succeeded
+    /// still stand, so do not repeat them.
     ///
     /// # Cancel safety
     /// If the future is dropped, polled or not, the lock is released in the background. (Curator

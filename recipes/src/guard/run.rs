@@ -10,7 +10,7 @@ use futures::future::FutureExt;
 
 use super::lost::Lost;
 use super::validity::Validity;
-use crate::error::LockError;
+use crate::error::{LockError, LostReason};
 
 /// A future that runs some work, and drops the work when the lock is lost; see
 /// [`Guard::run`](crate::Guard::run).
@@ -29,11 +29,23 @@ pub struct Run<F> {
     work: Option<Pin<Box<F>>>,
     lost: Lost,
     lock: Arc<str>,
+    /// Whether the lock was held when this future was created. The first poll would be too late,
+    /// because a queued write or a spawned task makes progress without one.
+    has_begun: bool,
 }
 
 impl<F> Run<F> {
     pub(crate) fn new(work: F, validity: &Validity, lock: &Arc<str>) -> Self {
-        Self { work: Some(Box::pin(work)), lost: validity.lost(), lock: Arc::clone(lock) }
+        Self {
+            work: Some(Box::pin(work)),
+            lost: validity.lost(),
+            lock: Arc::clone(lock),
+            has_begun: validity.lost_by_now().is_none(),
+        }
+    }
+
+    fn error(&self, reason: LostReason) -> LockError {
+        LockError::lost(&self.lock, reason).unknown_if(self.has_begun)
     }
 }
 
@@ -46,7 +58,7 @@ impl<F: Future> Future for Run<F> {
         // The loss is checked first, so that no step of the work begins after it.
         if let Poll::Ready(reason) = self.lost.poll_unpin(cx) {
             self.work = None;
-            return Poll::Ready(Err(LockError::lost(&self.lock, reason)));
+            return Poll::Ready(Err(self.error(reason)));
         }
 
         let work = self.work.as_mut().expect("polled again after it was ready");
@@ -58,7 +70,7 @@ impl<F: Future> Future for Run<F> {
         if let Poll::Ready(reason) = self.lost.poll_unpin(cx)
             && !self.lost.cell.is_voluntary()
         {
-            return Poll::Ready(Err(LockError::lost(&self.lock, reason)));
+            return Poll::Ready(Err(self.error(reason)));
         }
         Poll::Ready(Ok(output))
     }

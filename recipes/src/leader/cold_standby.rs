@@ -139,20 +139,36 @@ impl ColdStandby {
     ///
     /// # Panics
     /// As [`LeaderSelector::run`](crate::LeaderSelector::run).
-    pub fn run<T, F, W>(&self, work: W) -> impl Future<Output = Result<T, LockError>> + use<T, F, W>
+    pub fn run<T, F, W>(
+        &self,
+        mut work: W,
+    ) -> impl Future<Output = Result<T, LockError>> + use<T, F, W>
     where
         F: Future<Output = ControlFlow<T>>,
         W: FnMut(Shift) -> F,
     {
         let standby = self.clone();
         async move {
-            let mut interruption = Interruption::new(standby.sessions.at_current_session());
-            let mut work = work;
-            loop {
-                match standby.run_in_session(interruption.sessions().client(), &mut work).await {
-                    Ok(value) => return Ok(value),
-                    Err(error) => interruption.recover_if_transient(error).await?,
-                }
+            let mut has_begun = false;
+            let begin_work = |shift| {
+                has_begun = true;
+                work(shift)
+            };
+            let ended = standby.run_shifts(begin_work).await;
+            ended.map_err(|error| error.unknown_if(has_begun))
+        }
+    }
+
+    /// Runs one shift after another, in one session after another, until the work returns `Break`.
+    async fn run_shifts<T, F>(&self, mut work: impl FnMut(Shift) -> F) -> Result<T, LockError>
+    where
+        F: Future<Output = ControlFlow<T>>,
+    {
+        let mut interruption = Interruption::new(self.sessions.at_current_session());
+        loop {
+            match self.run_in_session(interruption.sessions().client(), &mut work).await {
+                Ok(value) => return Ok(value),
+                Err(error) => interruption.recover_if_transient(error).await?,
             }
         }
     }

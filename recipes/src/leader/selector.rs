@@ -268,6 +268,9 @@ impl LeaderSelector {
     /// fails only if the path is invalid, if a server refuses to delete its node after the work has
     /// returned `Break`, or when the supervisor is closed.
     ///
+    /// Once `work` has been called, in this term or an earlier one, the
+    /// [outcome](LockError::outcome) of each error is `Unknown`.
+    ///
     /// # Cancel safety
     /// If the future is dropped, the work is dropped, too. The instance gives up its leadership or
     /// its place in the queue in the background. Work on another thread cannot be dropped, so give
@@ -347,7 +350,7 @@ impl LeaderSelector {
     pub fn run_until<T, F, W, S>(
         &self,
         stop: S,
-        work: W,
+        mut work: W,
     ) -> impl Future<Output = Result<Option<T>, LockError>> + use<T, F, W, S>
     where
         F: Future<Output = ControlFlow<T>>,
@@ -355,7 +358,15 @@ impl LeaderSelector {
         S: Future<Output = ()>,
     {
         let selector = self.clone();
-        with_stop_signal(stop, |stopping| run_terms(selector, stopping, work))
+        with_stop_signal(stop, |stopping| async move {
+            let mut has_begun = false;
+            let begin_work = |term| {
+                has_begun = true;
+                work(term)
+            };
+            let ended = run_terms(selector, stopping, begin_work).await;
+            ended.map_err(|error| error.unknown_if(has_begun))
+        })
     }
 
     /// Returns all participants of the election: first the leader, then the others in the order in

@@ -216,23 +216,37 @@ impl HotStandby {
     {
         let job = self.clone();
         async move {
-            let election = job.selector.election();
-            let mut interruption = Interruption::new(election.sessions());
+            let mut has_begun = false;
+            let begin_work = |shift| {
+                has_begun = true;
+                work(shift)
+            };
+            let ended = job.run_shifts(begin_work).await;
+            ended.map_err(|error| error.unknown_if(has_begun))
+        }
+    }
 
-            loop {
-                let guard = election.lead_with_retries(&mut interruption).await?;
-                match run_term(guard, None, |term| job.run_shift(term, &mut work)).await {
-                    Ok(Some(Ok(value))) => return Ok(value),
-                    // The checkpoint cannot be read, so the work has not begun.
-                    Ok(Some(Err(error))) => {
-                        election.wait_for_retry(&mut interruption, error).await?;
-                    }
-                    // The work has returned `Continue`, or the leadership was lost.
-                    Ok(None) => interruption.reset(),
-                    // A supervised instance continues in the next session, or after a temporary
-                    // error.
-                    Err(error) => interruption.recover_if_transient(error).await?,
+    /// Runs one shift after another, in one session after another, until the work returns `Break`.
+    async fn run_shifts<T, F>(&self, mut work: impl FnMut(Shift) -> F) -> Result<T, LockError>
+    where
+        F: Future<Output = ControlFlow<T>>,
+    {
+        let election = self.selector.election();
+        let mut interruption = Interruption::new(election.sessions());
+
+        loop {
+            let guard = election.lead_with_retries(&mut interruption).await?;
+            match run_term(guard, None, |term| self.run_shift(term, &mut work)).await {
+                Ok(Some(Ok(value))) => return Ok(value),
+                // The checkpoint cannot be read, so the work has not begun.
+                Ok(Some(Err(error))) => {
+                    election.wait_for_retry(&mut interruption, error).await?;
                 }
+                // The work has returned `Continue`, or the leadership was lost.
+                Ok(None) => interruption.reset(),
+                // A supervised instance continues in the next session, or after a temporary
+                // error.
+                Err(error) => interruption.recover_if_transient(error).await?,
             }
         }
     }

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::TryFutureExt;
-use znode::{Client, CreateMode, Error, ErrorKind, OneshotWatcher, Parents};
+use znode::__private::may_have_changed;
+use znode::{Client, CreateMode, Error, ErrorKind, OneshotWatcher, Outcome, Parents};
 
 use crate::counter::Counter;
 use crate::error::LockError;
@@ -29,7 +30,8 @@ impl Limit {
             Self::Fixed(limit) => return Ok(*limit),
             Self::Shared { path, seed } => (path, *seed),
         };
-        let (data, _) = read_or_seed(client, path, seed, || client.get_data(path)).await?;
+        let (data, _) =
+            read_or_seed(client, path, seed, &mut false, || client.get_data(path)).await?;
         parse(path, &data)
     }
 
@@ -44,33 +46,51 @@ impl Limit {
             Self::Shared { path, seed } => (path, *seed),
         };
         let read = || client.get_data_watched(path).map_ok(|(data, _, watcher)| (data, watcher));
-        let (data, watcher) = read_or_seed(client, path, seed, read).await?;
+        let (data, watcher) = read_or_seed(client, path, seed, &mut false, read).await?;
         Ok((parse(path, &data)?, Some(watcher)))
     }
 
     /// Changes the limit. Returns `false` if it is fixed.
     pub(super) async fn write(&self, client: &Client, limit: u32) -> Result<bool, LockError> {
         let Self::Shared { path, .. } = self else { return Ok(false) };
-        let data = encode(limit);
-        let mut races = races();
-        let mut backoff = RetryBackoff::new();
 
-        loop {
-            let (_, stat) = read_or_seed(client, path, limit, || client.get_data(path)).await?;
+        let mut may_be_stored = false;
+        let stored = store(client, path, limit, &mut may_be_stored).await;
+        stored.map_err(|error| error.unknown_if(may_be_stored))?;
+        Ok(true)
+    }
+}
 
-            // Writing the limit is idempotent. The version keeps a late request from overwriting
-            // the next limit.
-            match client.retry_idempotent(|| client.set_data(path, data, stat.version)).await {
-                Ok(_) => return Ok(true),
-                // The node was written since the read.
-                Err(error) if error.kind() == ErrorKind::BadVersion => backoff.next(client).await,
-                // The node was deleted since the read. The next read creates it again.
-                Err(error) if error.kind() == ErrorKind::NoNode => {
-                    let error = LockError::client(path, error);
-                    races.pause(client, error).await?;
-                }
-                Err(error) => return Err(LockError::client(path, error)),
+/// Stores a new limit. Like the functions below, it sets `may_be_stored` once one of its writes may
+/// have been executed.
+async fn store(
+    client: &Client,
+    path: &str,
+    limit: u32,
+    may_be_stored: &mut bool,
+) -> Result<(), LockError> {
+    let data = encode(limit);
+    let mut races = races();
+    let mut backoff = RetryBackoff::new();
+
+    loop {
+        let (_, stat) =
+            read_or_seed(client, path, limit, may_be_stored, || client.get_data(path)).await?;
+
+        // Writing the limit is idempotent. The version keeps a late request from overwriting
+        // the next limit.
+        let written = client.retry_idempotent(|| client.set_data(path, data, stat.version)).await;
+        *may_be_stored |= written.as_ref().is_err_and(may_have_changed);
+        match written {
+            Ok(_) => return Ok(()),
+            // The node was written since the read.
+            Err(error) if error.kind() == ErrorKind::BadVersion => backoff.next(client).await,
+            // The node was deleted since the read. The next read creates it again.
+            Err(error) if error.kind() == ErrorKind::NoNode => {
+                let error = LockError::client(path, error);
+                races.pause(client, error).await?;
             }
+            Err(error) => return Err(LockError::client(path, error)),
         }
     }
 }
@@ -81,6 +101,7 @@ async fn read_or_seed<T, F: Future<Output = Result<(Bytes, T), Error>>>(
     client: &Client,
     path: &str,
     seed: u32,
+    may_be_stored: &mut bool,
     mut read: impl FnMut() -> F,
 ) -> Result<(Bytes, T), LockError> {
     let mut races = races();
@@ -88,11 +109,11 @@ async fn read_or_seed<T, F: Future<Output = Result<(Bytes, T), Error>>>(
         match client.retry_idempotent(&mut read).await {
             Err(error) if error.kind() == ErrorKind::NoNode => {
                 races.pause(client, LockError::client(path, error)).await?;
-                create(client, path, seed).await?;
+                create(client, path, seed, may_be_stored).await?;
             }
             Ok((data, _)) if data.is_empty() => {
                 races.pause(client, LockError::not_a_count(path, 0)).await?;
-                Box::pin(initialize(client, path, seed)).await?;
+                Box::pin(initialize(client, path, seed, may_be_stored)).await?;
             }
             Ok(reply) => return Ok(reply),
             Err(error) => return Err(LockError::client(path, error)),
@@ -102,9 +123,20 @@ async fn read_or_seed<T, F: Future<Output = Result<(Bytes, T), Error>>>(
 
 /// Stores the limit in an empty node, unless another client has stored one. A counter does that, so
 /// that the number also stays in a container.
-async fn initialize(client: &Client, path: &str, limit: u32) -> Result<(), LockError> {
+async fn initialize(
+    client: &Client,
+    path: &str,
+    limit: u32,
+    may_be_stored: &mut bool,
+) -> Result<(), LockError> {
     let value = i32::from_be_bytes(encode(limit));
-    let Err(error) = Counter::new(client, path).initialize(value).await else { return Ok(()) };
+    let initialized = Counter::new(client, path).initialize(value).await;
+    *may_be_stored |= match &initialized {
+        Ok(is_stored) => *is_stored,
+        Err(error) => error.outcome() == Outcome::Unknown,
+    };
+
+    let Err(error) = initialized else { return Ok(()) };
     match error.client_error() {
         Some(error) => Err(LockError::client(path, error.clone())),
         None => Err(LockError::not_a_count(path, 0)),
@@ -113,9 +145,18 @@ async fn initialize(client: &Client, path: &str, limit: u32) -> Result<(), LockE
 
 /// Creates the node that stores the limit, unless another client has created it. If the parent is
 /// missing, creates only that: the caller reads again, and then calls this again.
-async fn create(client: &Client, path: &str, limit: u32) -> Result<(), LockError> {
+async fn create(
+    client: &Client,
+    path: &str,
+    limit: u32,
+    may_be_stored: &mut bool,
+) -> Result<(), LockError> {
     let data = encode(limit);
-    match client.retry_idempotent(|| client.create(path, data, CreateMode::Persistent)).await {
+    let created =
+        client.retry_idempotent(|| client.create(path, data, CreateMode::Persistent)).await;
+    *may_be_stored |= created.as_ref().err().is_none_or(may_have_changed);
+
+    match created {
         Ok(_) => Ok(()),
         Err(error) if error.kind() == ErrorKind::NodeExists => Ok(()),
         Err(error) if error.kind() == ErrorKind::NoNode => {

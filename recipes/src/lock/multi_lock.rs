@@ -344,7 +344,7 @@ async fn acquire_all(
 /// with the newest one. Errors are only logged, because the caller gets the error of the lock that
 /// could not be acquired.
 async fn release_acquired(mut held: AcquiredLocks) {
-    while let Some(guard) = held.0.pop() {
+    let release = |guard: Guard| async move {
         let path = guard.path().to_owned();
         let session_id = guard.queue_node().client().session_id();
 
@@ -360,7 +360,9 @@ async fn release_acquired(mut held: AcquiredLocks) {
                  blocks other clients until the session ends"
             );
         }
-    }
+    };
+    // A round trip for each of many locks would outlast the timeout of the call.
+    join_all(held.0.drain(..).rev().map(release)).await;
 }
 
 impl MultiGuard {
@@ -381,7 +383,8 @@ impl MultiGuard {
     /// lost.
     ///
     /// # Errors
-    /// `LockLost` if a lock was lost before the work was complete; the work was dropped.
+    /// `LockLost` if a lock was lost before the work was complete; the work was dropped. The
+    /// outcome is as with [`Guard::run`].
     ///
     /// # Cancel safety
     /// Dropping the future drops the work.
@@ -402,7 +405,7 @@ impl MultiGuard {
                     if let Some(reason) = guard.lost_by_now()
                         && !guard.validity().loss_cell().is_voluntary()
                     {
-                        return Err(LockError::lost(guard.lock_path(), reason));
+                        return Err(LockError::lost(guard.lock_path(), reason).unknown_if(true));
                     }
                 }
                 Ok(output)

@@ -4,7 +4,7 @@ use std::future::pending;
 use std::sync::Arc;
 
 use tokio::time::Instant;
-use znode::__private::read_after_sync;
+use znode::__private::{may_have_changed, read_after_sync};
 use znode::{
     Client, CreateMode, Error, ErrorKind, OneshotWatcher, Outcome, Parents, Resends, SessionId,
     Stat, Version, Zxid,
@@ -118,11 +118,15 @@ impl Maintainer {
                     Err(error) => Err(error),
                 }
             }
-            Kind::Persistent | Kind::Ttl(_) => self
-                .client
-                .create_with_parents(&self.path, &requested.data, mode, self.parents)
-                .await
-                .map(|created| Some(created.stat.czxid)),
+            Kind::Persistent | Kind::Ttl(_) => {
+                let create = self.client.create_with_parents(
+                    &self.path,
+                    &requested.data,
+                    mode,
+                    self.parents,
+                );
+                self.track_write(requested, create).await.map(|created| Some(created.stat.czxid))
+            }
         };
 
         match result {
@@ -138,6 +142,26 @@ impl Maintainer {
             }
             result => result,
         }
+    }
+
+    /// Awaits a write of the requested data. If that data outlasts the session and may have been
+    /// stored, the status remembers it for the outcomes of later errors.
+    async fn track_write<T>(
+        &self,
+        requested: &RequestedData,
+        write: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        if matches!(self.kind, Kind::Ephemeral(_)) {
+            return write.await;
+        }
+
+        // Recorded in advance, because the task may be dropped before the reply.
+        let previous = self.status.replace_possibly_stored(requested.number);
+        let result = write.await;
+        if result.as_ref().is_err_and(|error| !may_have_changed(error)) {
+            self.status.replace_possibly_stored(previous);
+        }
+        result
     }
 
     /// Records that the connection was lost during a write of the node. After `Ok`, the caller
@@ -265,7 +289,8 @@ impl Maintainer {
             return Ok(Some(stat.czxid));
         }
 
-        match client.set_data(path, &requested.data, stat.version).await {
+        let write = client.set_data(path, &requested.data, stat.version);
+        match self.track_write(requested, write).await {
             Ok(stat) => Ok(Some(stat.czxid)),
             Err(error) if error.kind() == ErrorKind::ConnectionLoss => {
                 self.record_connection_loss(requested, error)?;
@@ -319,7 +344,8 @@ impl Maintainer {
     ) -> Result<(), RecipeError> {
         let mut resends = Resends::new();
         let result = loop {
-            match self.client.set_data(&self.path, &requested.data, version).await {
+            let write = self.client.set_data(&self.path, &requested.data, version);
+            match self.track_write(&requested, write).await {
                 Err(error) if error.kind() == ErrorKind::Overloaded => {
                     resends
                         .pause(&self.client, error)

@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 use znode::{Client, Path, Supervisor, Zxid};
 
 use super::node_status::{NodeState, NodeStates, NodeStatus};
-use super::upkeep::{NodeSpec, Upkeep};
+use super::upkeep::{Lifetime, NodeSpec, Upkeep};
 use crate::error::RecipeError;
 use crate::support::runtime::{AbortOnDrop, task_result};
 use crate::support::sessions::Sessions;
@@ -51,6 +51,7 @@ use crate::support::sessions::Sessions;
 #[doc(alias = "PersistentEphemeralNode")]
 pub struct PersistentNode {
     path: Arc<str>,
+    lifetime: Lifetime,
     status: Arc<NodeStatus>,
     /// Makes the task delete the node and end.
     remove_tx: Option<oneshot::Sender<()>>,
@@ -191,7 +192,7 @@ impl PersistentNode {
         let runtime = sessions.client().runtime().clone();
         let upkeep = Upkeep::new(sessions, &path, spec, &status);
         let task = runtime.spawn_owned(upkeep.run(remove_rx));
-        Ok(Self { path, status, remove_tx: Some(remove_tx), task })
+        Ok(Self { path, lifetime: spec.lifetime, status, remove_tx: Some(remove_tx), task })
     }
 
     /// Returns the path of the node.
@@ -236,6 +237,9 @@ impl PersistentNode {
     ///   case the server closes the connection;
     /// - `Foreign` if this node is ephemeral, and a node that is not ephemeral exists at its path;
     /// - `Lost` if the tokio runtime of the client has ended.
+    ///
+    /// If the task may have written a persistent node, the [outcome](RecipeError::outcome) is
+    /// `Unknown`.
     ///
     /// # Cancel safety
     /// Cancel safe: the node is still maintained.
@@ -305,10 +309,11 @@ impl PersistentNode {
 
         match task_result((&mut self.task).await) {
             Some(result) => result,
-            None => Err(RecipeError::lost(
-                &self.path,
-                "the node may still exist: the tokio runtime of its task has ended",
-            )),
+            None => {
+                let what = "the node may still exist: the tokio runtime of its task has ended";
+                let is_persistent = self.lifetime != Lifetime::Ephemeral;
+                Err(RecipeError::lost(&self.path, what).unknown_if(is_persistent))
+            }
         }
     }
 }

@@ -149,6 +149,9 @@ struct Inner {
     czxid: Zxid,
     /// The highest number of a request for new data whose result is known.
     last_completed: u64,
+    /// The highest number of a request whose data may have been stored. Zero if there is none, and
+    /// always for an ephemeral node.
+    possibly_stored: u64,
     /// The callers that wait for the result of their request for new data, with the numbers of the
     /// requests, in order.
     waiters: Vec<(u64, oneshot::Sender<WriteResult>)>,
@@ -192,7 +195,7 @@ impl Inner {
     fn creation_result(&self) -> Option<Result<Zxid, RecipeError>> {
         match self.current_state() {
             NodeState::Standing { czxid } => Some(Ok(czxid)),
-            NodeState::Failed(error) => Some(Err(error)),
+            NodeState::Failed(error) => Some(Err(error.unknown_if(self.possibly_stored > 0))),
             _ => None,
         }
     }
@@ -212,20 +215,17 @@ impl Inner {
         self.last_completed = self.last_completed.max(number);
 
         let completed = self.waiters.partition_point(|(request, _)| *request <= number);
-        for (_, waiter) in self.waiters.drain(..completed) {
+        for (request, waiter) in self.waiters.drain(..completed) {
+            let may_be_done = request <= self.possibly_stored;
             // The caller may have stopped waiting.
-            let _ = waiter.send(result.clone());
+            let _ = waiter.send(result.clone().map_err(|error| error.unknown_if(may_be_done)));
         }
     }
 
     /// Reports the end of the maintenance to all waiting callers, if it has ended.
     fn fail_waiters_if_ended(&mut self) {
-        if let NodeState::Failed(error) = &self.state {
-            let result = Err(error.clone());
-            self.complete(self.requested.number, &result);
-        } else if self.end_error.is_some() {
-            // `request_data` turns the closed channel into an error.
-            self.waiters.clear();
+        if let NodeState::Failed(error) = self.current_state() {
+            self.complete(self.requested.number, &Err(error));
         }
     }
 
@@ -260,6 +260,7 @@ impl NodeStatus {
             written: None,
             czxid: Zxid::ZERO,
             last_completed: 0,
+            possibly_stored: 0,
             waiters: Vec::new(),
         };
         Self(Observed::new(inner))
@@ -305,7 +306,7 @@ impl NodeStatus {
         self.0
             .until(|inner| match &inner.state {
                 NodeState::Interrupted { error } if !error.is_session_over() => {
-                    Some(Err(error.clone()))
+                    Some(Err(error.clone().unknown_if(inner.possibly_stored > 0)))
                 }
                 _ => inner.creation_result(),
             })
@@ -367,6 +368,12 @@ impl NodeStatus {
     /// Returns whether this data may never have been written to the node.
     pub(super) fn is_new(&self, requested: &RequestedData) -> bool {
         self.0.lock().written.as_ref() != Some(&requested.data)
+    }
+
+    /// Sets the highest number of a request whose data may have been stored, and returns the
+    /// previous one.
+    pub(super) fn replace_possibly_stored(&self, number: u64) -> u64 {
+        std::mem::replace(&mut self.0.lock().possibly_stored, number)
     }
 
     pub(super) fn report(&self, state: NodeState) {

@@ -253,7 +253,12 @@ impl Upkeep {
             .clone()
             .delete_in_time(maintainer.remove(earlier_sessions), remove_in_next_session)
             .await
-            .map_err(|error| RecipeError::client(&self.path, error))
+            .map_err(|error| match self.spec.lifetime {
+                Lifetime::Ephemeral => RecipeError::client(&self.path, error),
+                Lifetime::Persistent | Lifetime::Ttl(_) => {
+                    RecipeError::of_change(&self.path, error)
+                }
+            })
     }
 }
 

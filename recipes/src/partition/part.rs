@@ -140,7 +140,7 @@ impl Part {
     ///
     /// # Errors
     /// `LockLost` if the lock of the part was lost before the work was complete; the work was
-    /// dropped.
+    /// dropped. The outcome is as with [`Guard::run`].
     ///
     /// # Cancel safety
     /// If the future is dropped, the work is dropped, too.

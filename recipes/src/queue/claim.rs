@@ -96,7 +96,7 @@ impl SessionQueue {
             Ok(()) => Ok(None),
             // The next session can take an item, whether or not this one was moved.
             Err(mut error) if error.is_session_over() => {
-                error.may_be_done = false;
+                error.set_may_be_done(false);
                 Err(error)
             }
             Err(error) => {

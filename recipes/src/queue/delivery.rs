@@ -394,7 +394,7 @@ impl Delivery {
                 Ok(())
             }
             Ok(false) => Err(self.lost()),
-            Err(error) => Err(self.failed(error)),
+            Err(error) => Err(RecipeError::of_change(&self.node.path, error)),
         }
     }
 

@@ -129,27 +129,35 @@ impl SessionQueue {
 
         let mut removed = 0;
         for name in names {
-            let Some(position) = Order::Id.position(&name) else { continue };
-
-            // The claim fails if a worker has the item, which must then stay.
-            let claimed = self.claim_to_remove(&position).await;
-            let Some(delivery) = claimed.map_err(|error| self.paths.failed(error))? else {
-                continue;
-            };
-
-            // The consumer's list may still contain the item.
-            self.consumer.forget_list();
-            match delivery.ack().await {
-                Ok(()) => removed += 1,
-                // Another client has removed the item or the claim, so this call has not.
-                Err(error) if error.kind() == RecipeErrorKind::Lost => continue,
-                Err(error) => return Err(error),
-            }
-
-            // The item may have had a delay node. Its deletion continues in the background.
-            drop(client.delete_guaranteed(&self.paths.delay(&name)));
+            let is_removed =
+                self.remove_item(&name).await.map_err(|error| error.unknown_if(removed > 0))?;
+            removed += usize::from(is_removed);
         }
         Ok(removed)
+    }
+
+    /// Removes the item with this name unless it is claimed. Returns whether it has done so.
+    async fn remove_item(&self, name: &str) -> Result<bool, RecipeError> {
+        let Some(position) = Order::Id.position(name) else { return Ok(false) };
+
+        // The claim fails if a worker has the item, which must then stay.
+        let claimed = self.claim_to_remove(&position).await;
+        let Some(delivery) = claimed.map_err(|error| self.paths.failed(error))? else {
+            return Ok(false);
+        };
+
+        // The consumer's list may still contain the item.
+        self.consumer.forget_list();
+        match delivery.ack().await {
+            Ok(()) => {}
+            // Another client has removed the item or the claim, so this call has not.
+            Err(error) if error.kind() == RecipeErrorKind::Lost => return Ok(false),
+            Err(error) => return Err(error),
+        }
+
+        // The item may have had a delay node. Its deletion continues in the background.
+        drop(self.paths.client.delete_guaranteed(&self.paths.delay(name)));
+        Ok(true)
     }
 
     /// Returns an error if a path is invalid, or if items cannot move to the dead-letter queue.

@@ -90,7 +90,8 @@ impl SessionShards {
         self.paths.check_has_ids("ShardedQueue")?;
         let mut removed = 0;
         for name in self.shard_names().await? {
-            removed += self.shard(&name).remove(id).await?;
+            let from_shard = self.shard(&name).remove(id).await;
+            removed += from_shard.map_err(|error| error.unknown_if(removed > 0))?;
         }
         Ok(removed)
     }

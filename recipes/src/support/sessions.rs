@@ -4,6 +4,7 @@
 use std::fmt;
 
 use futures::stream::{BoxStream, Stream, StreamExt, unfold};
+use znode::__private::{may_have_changed, set_earlier_effect};
 use znode::{Client, Error, SessionId, Supervisor};
 
 use super::interruption::Refusals;
@@ -203,26 +204,38 @@ impl Sessions {
         let runtime = self.client.runtime().clone();
         let timeout = self.client.session_timeout();
         let mut session_error = None;
+        // Whether the deletion of an earlier session may have been executed.
+        let mut may_be_done = false;
+        let mut is_in_flight = false;
         let deleting = async {
             let mut deleted = first.await;
             while let Err(error) = &deleted
                 && error.is_session_over()
             {
                 session_error = Some(error.clone());
+                may_be_done |= may_have_changed(error);
                 if !self.advance_to_writable().await {
                     break;
                 }
+
+                is_in_flight = true;
                 deleted = again(self.client.without_deadline()).await;
+                is_in_flight = false;
             }
             deleted
         };
 
         let timed = runtime.timeout(timeout, deleting).await;
-        match timed {
-            Ok(deleted) => deleted,
+        let mut error = match timed {
+            Ok(Ok(())) => return Ok(()),
+            Ok(Err(error)) => error,
             // The end of a session says more about the cause than a timeout.
-            Err(_) => Err(session_error.unwrap_or_else(|| Error::timeout("delete"))),
+            Err(_) => session_error.unwrap_or_else(|| Error::timeout("delete")),
+        };
+        if may_be_done || is_in_flight {
+            set_earlier_effect(&mut error, true);
         }
+        Err(error)
     }
 }
 

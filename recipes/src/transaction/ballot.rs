@@ -205,6 +205,6 @@ impl Decided {
         let own_node = self.io.own_node();
         coordinator_node::delete_child(self.io.client(), own_node)
             .await
-            .map_err(|error| RecipeError::client(own_node, error))
+            .map_err(|error| RecipeError::of_change(own_node, error))
     }
 }

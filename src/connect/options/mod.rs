@@ -90,7 +90,7 @@ pub struct ConnectOptions {
     leave_silent_server: Option<bool>,
     /// Whether the preset for services applies.
     is_service: bool,
-    connect_timeout: Duration,
+    pub(crate) connect_timeout: Duration,
     /// Whether the client ends at the connect timeout. One that starts in the background does not.
     gives_up: bool,
     /// What the previous session of a supervisor has learned about the servers.

@@ -206,6 +206,22 @@ async fn timed_call_waits_one_more_second_for_a_silent_server() {
     assert_timeout_of_an_outage(error, "reply too late");
 }
 
+#[tokio::test(start_paused = true)]
+async fn large_multi_lock_with_a_busy_lock_does_not_blame_the_servers() {
+    let server = TestingServer::start().await.unwrap();
+    let client = server.connect().await.unwrap();
+    let _busy = Mutex::new(&server.connect().await.unwrap(), "/199").lock().await.unwrap();
+    let mut all = MultiLock::new();
+    for key in 0..200 {
+        all = all.mutex(&Mutex::new(&client, format!("/{key:03}")));
+    }
+
+    server.delay_replies(ROUND_TRIP);
+    let error = all.lock_within(60 * SECOND).await.unwrap_err();
+    assert_eq!(error.kind(), LockErrorKind::Timeout);
+    assert!(error.client_error().is_none(), "{error}");
+}
+
 /// Checks that the error is a timeout in each of its forms, and that it blames the servers.
 #[track_caller]
 fn assert_timeout_of_an_outage(error: LockError, cause: &str) {

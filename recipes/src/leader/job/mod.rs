@@ -203,6 +203,8 @@ impl PeriodicJob {
     /// data, or a future time after which the schedule has no due time. It logs a warning, and
     /// continues as soon as the checkpoint is corrected.
     ///
+    /// Once `work` has been called, the [outcome](RecipeError::outcome) of each error is `Unknown`.
+    ///
     /// # Cancel safety
     /// If the future is dropped, a running attempt ends as at its timeout, and another instance
     /// repeats the period. A future that is not polled keeps the lock, even beyond the timeout.
@@ -244,7 +246,7 @@ impl PeriodicJob {
     pub fn run_until<E, F, W, S>(
         &self,
         stop: S,
-        work: W,
+        mut work: W,
     ) -> impl Future<Output = Result<(), RecipeError>> + use<E, F, W, S>
     where
         E: Display,
@@ -253,9 +255,14 @@ impl PeriodicJob {
         S: Future<Output = ()>,
     {
         let job = self.clone();
-        with_stop_signal(
-            stop,
-            |stopping| async move { Runner::new(job, stopping)?.run(work).await },
-        )
+        with_stop_signal(stop, |stopping| async move {
+            let mut has_begun = false;
+            let begin_work = |period, term| {
+                has_begun = true;
+                work(period, term)
+            };
+            let ended = Runner::new(job, stopping)?.run(begin_work).await;
+            ended.map_err(|error| error.unknown_if(has_begun))
+        })
     }
 }

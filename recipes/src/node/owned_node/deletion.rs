@@ -3,7 +3,7 @@
 use std::mem;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use znode::__private::{OrphanNode, find_own};
+use znode::__private::{OrphanNode, find_own, set_earlier_effect};
 use znode::{Client, Error, ErrorKind, Op, Outcome, Version, Zxid};
 
 use super::{CheckedCleanup, Found, OwnedNode, PathSharing, State, find_marked, is_about_node};
@@ -41,7 +41,12 @@ impl OwnedNode {
         match task_result(self.client.runtime().spawn(deletion).await) {
             Some(result) => result,
             // The client's runtime has stopped, and so has the session. So this request fails.
-            None => self.client.sync("/").await.map(|()| false),
+            None => {
+                let Err(mut error) = self.client.sync("/").await else { return Ok(false) };
+                // The task may have sent its deletion.
+                set_earlier_effect(&mut error, true);
+                Err(error)
+            }
         }
     }
 

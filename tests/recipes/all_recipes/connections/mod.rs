@@ -2,3 +2,4 @@
 
 mod cuts;
 mod late_requests;
+mod outcomes;

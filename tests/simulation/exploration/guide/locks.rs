@@ -3,9 +3,9 @@
 use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 use znode::CreateMode::PersistentSequential;
-use znode::{Client, Op, Outcome, Version};
-use znode_recipes::{LockErrorKind, LockOptions, Mutex};
-use znode_testing::World;
+use znode::{Client, ConnectOptions, Op, Outcome, Parents, Supervisor, Version};
+use znode_recipes::{LockError, LockErrorKind, LockOptions, Mutex};
+use znode_testing::{Simulation, World};
 
 use super::{Ended, Record, finds, finds_by, passes};
 use crate::SECOND;
@@ -125,6 +125,44 @@ fn retry_of_a_guarded_write_without_a_version_is_found() {
         entry_is_booked_once(world, Version::ANY).await
     });
     passes(async |world| entry_is_booked_once(world, Version(0)).await);
+}
+
+/// The tutorial's deposit, with its work inside `guard.run`.
+async fn deposit(zk: &Supervisor, sum: i64) -> Ended {
+    let guard = Mutex::supervised(zk, "/lock").lock_within(10 * SECOND).await?;
+    let work = async {
+        zk.client().ensure_path("/account", Parents::Persistent).await?;
+        let (data, _) = zk.client().get_data("/account").await?;
+        let balance: i64 = if data.is_empty() { 0 } else { str::from_utf8(&data)?.parse()? };
+        guard.client().set_data("/account", (balance + sum).to_string(), Version::ANY).await?;
+        Ok(())
+    };
+    guard.run(work).await?
+}
+
+/// Starts the deposit over after each error for which the tutorial allows that.
+async fn money_arrives_at_most_once(world: World) -> Checked {
+    let client = set_up(&world, &["/account", "/lock"]).await?;
+    let customer = world.program(async move |at| -> Ended {
+        let zk = Supervisor::connect(ConnectOptions::new(), &at).await?;
+        for _ in 0..5 {
+            let Err(error) = deposit(&zk, 10).await else { break };
+            if error.downcast_ref().map(LockError::outcome) == Some(Outcome::Unknown) {
+                break;
+            }
+        }
+        Ok(())
+    });
+
+    customer.await;
+    let (balance, _) = client.get_data("/account").await?;
+    assert!(balance.is_empty() || balance == "10", "deposited twice");
+    Ok(())
+}
+
+#[test]
+fn deposit_inside_run_is_safe_to_retry_by_its_outcome() {
+    Simulation::new(1).explore(money_arrives_at_most_once);
 }
 
 /// Prints for longer than a session timeout, and stops as soon as its guard is lost.
