@@ -4,6 +4,7 @@
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use futures::{FutureExt, Stream, StreamExt};
 use tokio::task::coop::unconstrained;
 use tokio::time::{sleep, timeout};
 use znode::{Client, Outcome, Zxid};
+use znode_recipes::RecipeError;
 use znode_testing::Fault;
 
 use super::ground_truth::Committed;
@@ -31,6 +33,10 @@ pub(super) enum Effect {
     /// The request was rejected, or not sent.
     NotApplied,
 }
+
+/// Records whether a call of `run` has begun its work.
+#[derive(Debug, Default)]
+pub(super) struct WorkRecord(AtomicBool);
 
 /// Decides for how long a process keeps a long-lived handle, such as a cache or a stream.
 #[derive(Debug)]
@@ -107,6 +113,27 @@ impl Effect {
         assert!(times <= 1, "{what} has taken effect more than once");
         assert!(times == 1 || self != Self::Applied, "{what} has succeeded without an effect");
         assert!(times == 0 || self != Self::NotApplied, "{what} was refused, but has taken effect");
+    }
+}
+
+impl WorkRecord {
+    /// Awaits the work.
+    pub(super) async fn track<T>(&self, work: impl Future<Output = T>) -> T {
+        self.0.store(true, Ordering::Relaxed);
+        work.await
+    }
+
+    /// Awaits the call that runs the work.
+    ///
+    /// Promise (outcome): once the work has begun, each error has an unknown outcome.
+    pub(super) async fn check<T, E: Clone + Into<RecipeError>>(
+        &self,
+        run: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        run.await.inspect_err(|error| {
+            let times = usize::from(self.0.load(Ordering::Relaxed));
+            Effect::of_failure(error.clone().into().outcome()).check(times, "a call of `run`");
+        })
     }
 }
 

@@ -102,7 +102,31 @@ impl Audit<'_> {
         }
         for delivery in &record.deliveries {
             self.check_order(item, stored, delivery);
+            if delivery.state == DeliveryState::NackRefused {
+                self.check_refused_nack(item, stored, delivery);
+            }
         }
+    }
+
+    /// Promise (outcome): a `nack` that reports no effect has not replaced its claim by a delay, or
+    /// after the last attempt by a dead letter.
+    fn check_refused_nack(&self, item: usize, stored: Incarnation<'_>, delivery: &DeliveryRecord) {
+        let queue = self.observed.items[item].queue;
+        let own_claim = self.claims(queue, stored).into_iter().find(|claim| {
+            claim.node.stat.ephemeral_owner == delivery.session && claim.exists_at(delivery.zxid)
+        });
+        let Some(claim) = own_claim else { return };
+
+        let replacements = if self.run.swarm.queues.attempts_max == Some(delivery.attempts) {
+            self.nodes_in(DEAD, item).to_vec()
+        } else {
+            self.history.incarnations(&format!("{}-delay", claim.path()))
+        };
+        let is_replaced = replacements.iter().any(|node| Some(node.created()) == claim.deleted);
+        assert!(
+            !is_replaced || self.has_lost_claim(queue, stored),
+            "a nack was refused, but has taken effect"
+        );
     }
 
     /// Promise (recipe): `put_all` and `ack_and_put` are atomic, and `put` waits while a queue with
@@ -176,7 +200,11 @@ impl Audit<'_> {
 
         let has_reason = acks.iter().any(|effect| *effect != Effect::NotApplied)
             || !dead_letters.is_empty()
-            || self.observed.removed_ids.contains(&(record.queue, item_id(item)))
+            || self
+                .observed
+                .removals
+                .get(&(record.queue, item_id(item)))
+                .is_some_and(|calls| *calls > 0)
             || stored.is_force_deleted;
         // An item that has the name of one that the operator has deleted can be removed instead.
         assert!(
@@ -414,7 +442,7 @@ impl<'a> Audit<'a> {
         // A recipe that was drawn twice runs in two tasks.
         let tasks = self.run.swarm.recipes.iter().filter(|drawn| **drawn == recipe).count();
         // A client that removes items counts as a consumer.
-        let has_removals = self.observed.removed_ids.iter().any(|(subpath, _)| *subpath == queue);
+        let has_removals = self.observed.removals.keys().any(|(subpath, _)| *subpath == queue);
         self.run.swarm.queues.has_one_worker && tasks == 1 && !has_removals
     }
 }

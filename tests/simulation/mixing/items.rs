@@ -1,7 +1,7 @@
 //! Records each item of a queue, and checks each delivery: one worker at a time, delays and
 //! attempts. [`item_audit`](super::item_audit) checks the rest in the end.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -26,8 +26,9 @@ pub(super) struct Observations {
     /// The queues that have had their burst.
     pub(super) queues_with_burst: BTreeSet<&'static str>,
     pub(super) puts_in_flight: usize,
-    /// The queues and ids for which a process has called `remove`.
-    pub(super) removed_ids: BTreeSet<(&'static str, String)>,
+    /// The queues and ids for which a process has called `remove`, and how many of these calls may
+    /// have removed an item.
+    pub(super) removals: BTreeMap<(&'static str, String), i32>,
     /// How many items of the simple queue may have been removed without being returned.
     pub(super) possible_losses: i32,
     /// The sessions that have lasted until their processes ended.
@@ -66,7 +67,7 @@ pub(super) struct DeliveryRecord {
     pub(super) take_start: CallStart,
     /// The newest committed write when the worker got the item.
     pub(super) zxid: Zxid,
-    session: SessionId,
+    pub(super) session: SessionId,
     item_path: String,
     claim_path: String,
     /// The `czxid` of the item.
@@ -88,6 +89,8 @@ pub(super) enum DeliveryState {
         earliest: Duration,
         latest: Option<Duration>,
     },
+    /// `nack` has reported that it had no effect. The item still returns when its claim ends.
+    NackRefused,
 }
 
 /// A call that puts items. It counts as in flight until this is dropped.
@@ -317,11 +320,13 @@ impl TrackedDelivery {
         let earliest = self.process.now() + delay_min;
         self.set_state(DeliveryState::Returned { earliest, latest: None });
 
-        let state = if self.call(call).await.is_ok() {
-            DeliveryState::Returned { earliest, latest: Some(self.process.now() + delay_max) }
-        } else {
-            // A call that has failed or was cancelled promises no delay.
-            DeliveryState::Returned { earliest: Duration::ZERO, latest: None }
+        let state = match Effect::of(&self.call(call).await) {
+            Effect::Applied => {
+                DeliveryState::Returned { earliest, latest: Some(self.process.now() + delay_max) }
+            }
+            // Such a call promises no delay.
+            Effect::Unknown => DeliveryState::Returned { earliest: Duration::ZERO, latest: None },
+            Effect::NotApplied => DeliveryState::NackRefused,
         };
         self.set_state(state);
     }
@@ -407,6 +412,7 @@ fn redelivery_violation(
                 || run.is_exempt_if(Exemption::Clock, now + run.truth.clock_error() >= earliest);
             (!is_due).then_some("an item is delivered during its delay")
         }
+        DeliveryState::NackRefused => None,
     }
 }
 

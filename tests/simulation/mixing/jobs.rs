@@ -11,6 +11,7 @@ use znode::task::wall_clock;
 use znode_recipes::{PeriodicJob, Term};
 use znode_testing::Faults;
 
+use super::calls::WorkRecord;
 use super::exemptions::Exemption;
 use super::handles::new_handle;
 use super::history::History;
@@ -65,7 +66,9 @@ pub(super) async fn periodic_job(process: &Process) -> Option<()> {
             finished.notify_one();
         })
     };
-    process.recipe_call(job.run_until(stop, work)).await.ok()?;
+    let record = WorkRecord::default();
+    let running = job.run_until(stop, |period, term| record.track(work(period, term)));
+    process.recipe_call(record.check(running)).await.ok()?;
 
     if let Some(end) = *locked(done_until) {
         check_recorded(process, end);

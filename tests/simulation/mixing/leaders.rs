@@ -12,6 +12,7 @@ use znode_recipes::{
     CloseMode, ColdStandby, HotStandby, LeaderLatch, LeaderSelector, Part, Partitioner, Shift, Term,
 };
 
+use super::calls::WorkRecord;
 use super::exemptions::Exemption;
 use super::handles::new_handle;
 use super::holders::{Access, Grant, Holder};
@@ -77,14 +78,18 @@ pub(super) async fn selector(process: &Process) -> Option<()> {
         let holder = register_leader(process, server_path(subpath), &term);
         lead(process, &holder, &term).await
     };
-    process.lock_call(selector.run(work)).await
+    let record = WorkRecord::default();
+    process.lock_call(record.check(selector.run(|term| record.track(work(term))))).await
 }
 
 pub(super) async fn hot_standby(process: &Process) -> Option<()> {
     let subpath = if process.run.swarm.shares_paths { JOBS[0] } else { "/hot" };
     let standby = new_handle!(process, HotStandby(subpath));
     let standby = standby.with_options(process.lock_options());
-    process.lock_call(standby.run(|shift| run_job(process, shift))).await
+
+    let record = WorkRecord::default();
+    let running = standby.run(|shift| record.track(run_job(process, shift)));
+    process.lock_call(record.check(running)).await
 }
 
 pub(super) async fn cold_standby(process: &Process) -> Option<()> {
@@ -100,9 +105,11 @@ pub(super) async fn cold_standby(process: &Process) -> Option<()> {
             sleep(4 * SECOND).await; // virtual: the clock is paused
         }
     };
+    let record = WorkRecord::default();
+    let running = standby.run(|shift| record.track(run_job(process, shift)));
     tokio::select! {
         biased;
-        ended = process.lock_call(standby.run(|shift| run_job(process, shift))) => ended,
+        ended = process.lock_call(record.check(running)) => ended,
         never = recreate_jobs => never,
     }
 }
@@ -157,7 +164,8 @@ pub(super) async fn partitioner(process: &Process) -> Option<()> {
 async fn use_part(process: &Process, part: Part) -> Option<()> {
     use_guards(process, &[part.guard()], GuardKind::Lock).await;
     if process.is_ending() || !process.once_in(4) {
-        _ = part.run(std::future::pending::<()>()).await;
+        let record = WorkRecord::default();
+        _ = record.check(part.run(record.track(std::future::pending::<()>()))).await;
     }
 
     let nodes = node_paths(process, [part.guard()]);

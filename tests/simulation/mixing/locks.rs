@@ -12,7 +12,7 @@ use znode_recipes::{
 };
 use znode_tests::support::in_time;
 
-use super::calls::poll_once;
+use super::calls::{WorkRecord, poll_once};
 use super::exemptions::Exemption;
 use super::handles::new_handle;
 use super::holders::{Access, Grant, Holder};
@@ -281,7 +281,8 @@ async fn work_under_guard(process: &Process, guard: &Guard, holder: &Holder<'_>)
             process.work().await;
             holder.check_still_held("run");
         };
-        _ = guard.run(work).await;
+        let record = WorkRecord::default();
+        _ = record.check(guard.run(record.track(work))).await;
     } else {
         process.work().await;
     }

@@ -279,8 +279,15 @@ impl QueueUser {
             Handle::Sharded(queue) => queue.remove(&id).right_future(),
             Handle::Simple(_) => return,
         };
-        locked(&process.run.observed.items).removed_ids.insert((self.subpath, id.clone()));
-        _ = process.recipe_call(remove).await;
+        let count_removal = |change| {
+            let removals = &mut locked(&process.run.observed.items).removals;
+            *removals.entry((self.subpath, id.clone())).or_default() += change;
+        };
+
+        count_removal(1);
+        if process.recipe_call(remove).await == Err(Effect::NotApplied) {
+            count_removal(-1);
+        }
     }
 }
 
