@@ -97,15 +97,14 @@ pub struct Term {
     sequencer: Sequencer,
     validity: Validity,
     stopping: StopSignal,
+    has_ended: Receiver<bool>,
     began_at: SystemTime,
     _keeper: NodeKeeper,
 }
 
 debug_fields!(Term: sequencer);
 
-/// Tells the work whether it should end: the value is `true` once the caller has asked for that,
-/// and the channel is closed once the caller does not wait for the work any more. `None` if the
-/// caller cannot ask for the end.
+/// Becomes `true` once the caller has asked for a graceful shutdown. `None` if it cannot do so.
 type StopSignal = Option<Receiver<bool>>;
 
 impl Term {
@@ -117,6 +116,7 @@ impl Term {
             sequencer: guard.sequencer(),
             validity: guard.validity().clone(),
             stopping,
+            has_ended: tenure.end_signal(),
             began_at,
             _keeper: tenure.node_keeper(),
         }
@@ -170,12 +170,19 @@ impl Term {
         self.validity.promise_if_held()
     }
 
-    /// Returns whether the work should end soon. The caller of [`LeaderSelector::run_until`] passes
-    /// a future `stop`. After this future has resolved, the result is `true`.
+    /// Returns whether the work should end soon. The result becomes `true` in two cases:
+    ///
+    /// - The future `stop` of [`run_until`](LeaderSelector::run_until) has resolved. The instance
+    ///   still leads until the work has returned.
+    /// - This term has ended: the work has returned, or was dropped. It is dropped after a lost
+    ///   leadership, at a job's timeout, and with the future of `run`. So a loop that the work has
+    ///   spawned ends with its term, although its last step can overlap the next leader's work.
+    ///
+    /// A task that is meant to outlive its term must await the application's own `stop` instead.
+    /// Work that blocks the task of `run` cannot be dropped, so it must also check
+    /// [`state`](Self::state).
     pub fn is_stopping(&self) -> bool {
-        let Some(stopping) = &self.stopping else { return false };
-        // `has_changed` fails if the channel is closed.
-        *stopping.borrow() || stopping.has_changed().is_err()
+        *self.has_ended.borrow() || self.stopping.as_ref().is_some_and(|stop| *stop.borrow())
     }
 
     /// Waits until the work should end soon; see [`is_stopping`](Self::is_stopping).
@@ -183,9 +190,16 @@ impl Term {
     /// # Cancel safety
     /// The future can be dropped, and the method called again.
     pub async fn until_stopping(&self) {
-        let Some(mut stopping) = self.stopping.clone() else { return pending().await };
-        // An error means that the channel is closed, so the work should end, too.
-        let _ = stopping.wait_for(|stop| *stop).await;
+        let stop_requested = async {
+            let Some(mut stopping) = self.stopping.clone() else { return false };
+            stopping.wait_for(|stop| *stop).await.is_ok()
+        };
+        let mut has_ended = self.has_ended.clone();
+        tokio::select! {
+            biased;
+            true = stop_requested => {}
+            _ = has_ended.wait_for(|has_ended| *has_ended) => {}
+        }
     }
 }
 

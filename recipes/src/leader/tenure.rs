@@ -3,6 +3,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
+use tokio::sync::watch::{Receiver, Sender};
 use znode::SessionHold;
 
 use crate::guard::validity::Validity;
@@ -19,6 +20,9 @@ pub(super) struct Tenure {
     /// `None` after [`end`](Self::end).
     guard: Option<Guard>,
     keeper: NodeKeeper,
+    /// Becomes `true` when this value is dropped or ended. The work must be gone by then: work that
+    /// saw the signal would take a lost leadership for a graceful shutdown, and return.
+    has_ended: Sender<bool>,
 }
 
 /// A part of each `Term`. It keeps the node of a leader whose work was dropped.
@@ -59,7 +63,7 @@ impl Leaderships {
 
 impl Tenure {
     pub(super) fn new(guard: Guard) -> Self {
-        Self { guard: Some(guard), keeper: NodeKeeper::default() }
+        Self { guard: Some(guard), keeper: NodeKeeper::default(), has_ended: Sender::new(false) }
     }
 
     pub(super) fn guard(&self) -> &Guard {
@@ -70,6 +74,10 @@ impl Tenure {
         self.keeper.clone()
     }
 
+    pub(super) fn end_signal(&self) -> Receiver<bool> {
+        self.has_ended.subscribe()
+    }
+
     /// Returns the guard, after the work has finished.
     pub(super) fn end(mut self) -> Guard {
         self.guard.take().expect("only `end` takes the guard")
@@ -78,6 +86,9 @@ impl Tenure {
 
 impl Drop for Tenure {
     fn drop(&mut self) {
+        // First, so that spawned tasks are told to stop before the next instance can lead.
+        self.has_ended.send_replace(true);
+
         let Some(guard) = self.guard.take() else { return };
         let is_term_in_use = Arc::strong_count(&self.keeper.0) > 1;
         if !is_term_in_use || !guard.validity().is_strict() {

@@ -2,6 +2,7 @@
 
 mod job;
 mod standby;
+mod stop_signal;
 
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
