@@ -455,3 +455,34 @@ fn invalid_arguments_are_errors() {
         run_one_period(&PeriodicJob::new(&scene.client, "/", valid, Duration::MAX)).await.unwrap();
     });
 }
+
+#[test]
+fn schedule_that_ignores_its_argument_causes_one_warning() {
+    simulate(async |scene| {
+        let (capture, _recording) = Capture::start();
+        let warnings = || capture.text().matches("keeps moving its due time").count();
+        let job = PeriodicJob::new(&scene.client, JOB, |_| wall_clock() + PERIOD, TIMEOUT);
+        spawn(job.run(scene.recorded(succeed)));
+
+        // A schedule that reads the application's settings may move a due time once.
+        scene.until(150).await;
+        assert_eq!(warnings(), 0);
+        scene.until(250).await;
+        assert_eq!(warnings(), 1);
+        scene.until(950).await;
+        assert_eq!((warnings(), scene.runs()), (1, vec![]));
+    });
+}
+
+#[test]
+fn instance_that_finds_each_period_done_does_not_blame_its_schedule() {
+    simulate(async |scene| {
+        let (capture, _recording) = Capture::start();
+        for _ in 0..3 {
+            scene.start(succeed).await;
+        }
+        scene.until(550).await;
+        assert_eq!(scene.runs().len(), 5);
+        assert!(!capture.text().contains("keeps moving its due time"));
+    });
+}

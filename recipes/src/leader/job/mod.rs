@@ -123,6 +123,9 @@ impl PeriodicJob {
     /// depend on nothing else, and must not block. Its result is rounded up to a millisecond. If
     /// there is no further due time, return the argument, which makes `run` fail.
     ///
+    /// A schedule that counts from the current time instead of its argument moves each due time
+    /// before it is reached. Then no period ever runs, and the instance logs a warning.
+    ///
     /// `timeout` limits each attempt. It may be longer than a period.
     pub fn new(
         client: &Client,
@@ -176,7 +179,8 @@ impl PeriodicJob {
     /// An attempt fails if the work returns an error, panics, exceeds the timeout, or loses the
     /// lock. In the last two cases, its future is dropped. The failure is logged, and the next
     /// instance tries at once. This one tries again after a backoff that grows to a minute. Tasks
-    /// and child processes that the work has started are not dropped: end them at [`Term::lost`].
+    /// and child processes that the work has started are not dropped. End them at the term's
+    /// [stop signal](Term::is_stopping), which fires at the end of each attempt.
     ///
     /// At each later period, an instance whose attempt has failed passes its first turn: it releases
     /// the lock, and leaves the period to the others for a second. So an instance that always hangs

@@ -43,6 +43,10 @@ const AFTER_PASSING: Duration = Duration::from_secs(1);
 /// leave the job to a slow one for ever.
 const PASSING_FACTOR: u32 = 100;
 
+/// How often the schedule moves the due time of one checkpoint before that is logged. Once is no
+/// mistake, because a schedule may follow the application's settings.
+const MOVES_UNTIL_WARNING: u32 = 2;
+
 /// The state of one call of `run`.
 pub(super) struct Runner {
     job: PeriodicJob,
@@ -56,6 +60,8 @@ pub(super) struct Runner {
     previous: Option<Checkpoint>,
     /// Whether it has ever read one, which shows that the path is a job's.
     has_had_checkpoint: bool,
+    /// How often the schedule has moved a due time that was reached, since the checkpoint changed.
+    moved_due_times: u32,
 }
 
 /// What the checkpoint asks of an instance.
@@ -129,6 +135,7 @@ impl Runner {
             failed: None,
             previous: None,
             has_had_checkpoint: false,
+            moved_due_times: 0,
         })
     }
 
@@ -166,10 +173,10 @@ impl Runner {
     async fn prepare(&mut self) -> Result<Option<Attempt>, RecipeError> {
         self.interruption.sessions().until_opened().await;
         // The watch is kept until the next write fires it, which saves the request that removes it.
-        let _watcher = self.until_due().await?;
+        let (awaited, _watcher) = self.until_due().await?;
         let guard = self.job.election.acquire(self.interruption.sessions()).await?;
 
-        let Some((period, version, now)) = self.take_turn(&guard).await? else {
+        let Some((period, version, now)) = self.take_turn(&guard, awaited).await? else {
             return release(guard).await.map(|()| None);
         };
 
@@ -181,7 +188,7 @@ impl Runner {
 
     /// Waits until the host's clock says that a period is due, or the job has no checkpoint, and
     /// this instance's backoff is over. Sends no request unless the checkpoint changes.
-    async fn until_due(&mut self) -> Result<OneshotWatcher, RecipeError> {
+    async fn until_due(&mut self) -> Result<(Next, OneshotWatcher), RecipeError> {
         loop {
             let (stored, mut watcher) = self.store().watch().await?;
             let next = self.observe(stored)?;
@@ -205,16 +212,18 @@ impl Runner {
                 event = &mut watcher => {
                     event.map_err(|error| RecipeError::client(&self.job.path, error))?;
                 }
-                () = due => return Ok(watcher),
+                () = due => return Ok((next, watcher)),
             }
         }
     }
 
     /// Decides under the lock whether this instance runs a period. Returns that period, the version
-    /// of the checkpoint, and the time by which the period is due.
+    /// of the checkpoint, and the time by which the period is due. `awaited` is what seemed due
+    /// before the lock was taken.
     async fn take_turn(
         &mut self,
         guard: &Guard,
+        awaited: Next,
     ) -> Result<Option<(Period, Version, i64)>, RecipeError> {
         let stored = self.store().read().await?;
         let (period, version) = match self.observe(stored)? {
@@ -225,6 +234,12 @@ impl Runner {
 
         // Usually, an instance that was ahead in the queue has run the period that seemed due.
         if wall_clock_ms() < period.end {
+            if let Next::Run(awaited_period, awaited_version) = awaited
+                && awaited_version == version
+                && awaited_period.end < period.end
+            {
+                self.count_moved_due_time(period);
+            }
             return Ok(None);
         }
         let clocks = self.read_clocks(guard).await?;
@@ -240,6 +255,16 @@ impl Runner {
             return Ok(None);
         }
         Ok(Some((period, version, clocks.now())))
+    }
+
+    /// Warns once if the schedule keeps returning a later due time for the same checkpoint.
+    fn count_moved_due_time(&mut self, period: Period) {
+        self.moved_due_times = self.moved_due_times.saturating_add(1);
+        if self.moved_due_times == MOVES_UNTIL_WARNING {
+            let message = "the schedule of a job keeps moving its due time, so no period runs; it \
+                           must count from its argument, not from the current time";
+            log_limited!(warn, self.client(), message, &self.job.path, %period);
+        }
     }
 
     /// Begins the job's first period now, unless the clocks disagree.
@@ -404,6 +429,9 @@ impl Runner {
 
         self.has_had_checkpoint = true;
         let has_changed = self.previous.replace(valid) != Some(valid);
+        if has_changed {
+            self.moved_due_times = 0;
+        }
         if has_changed && is_far_ahead {
             let checkpoint = valid.encode();
             let host_time = utc::iso(now);
