@@ -39,7 +39,7 @@ struct Shared {
     /// Counts the tasks that wait for an item: each of them holds a clone.
     waiting_tasks: Arc<()>,
     /// Whether a warning about items of another kind of queue was logged.
-    has_warned: AtomicBool,
+    has_warned: Arc<AtomicBool>,
 }
 
 /// A call that takes an item. Dropping it leaves the wait queue, and removes the watches.
@@ -56,7 +56,15 @@ pub(super) struct Call {
 impl Consumer {
     pub(super) fn new(paths: &QueuePaths) -> Self {
         telemetry::declare(&paths.client);
+        Self::with_warning_flag(paths, Arc::default())
+    }
 
+    /// Returns a consumer that knows no items, but does not repeat this one's warning.
+    pub(super) fn without_backlog(&self, paths: &QueuePaths) -> Self {
+        Self::with_warning_flag(paths, Arc::clone(&self.0.has_warned))
+    }
+
+    fn with_warning_flag(paths: &QueuePaths, has_warned: Arc<AtomicBool>) -> Self {
         let runtime = paths.client.runtime().clone();
         Self(Arc::new(Shared {
             backlog: Mutex::new(Backlog::new(paths.order)),
@@ -64,7 +72,7 @@ impl Consumer {
             runtime,
             search_lock: tokio::sync::Mutex::new(()),
             waiting_tasks: Arc::new(()),
-            has_warned: AtomicBool::new(false),
+            has_warned,
         }))
     }
 

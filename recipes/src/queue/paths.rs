@@ -149,24 +149,29 @@ impl QueuePaths {
         Ok(())
     }
 
-    /// Logs a warning if one of the queue's nodes is an item of another kind of queue, because this
-    /// client never takes it. Sets `has_warned`, and does nothing if it is set already.
+    /// Logs a warning if one of the queue's nodes is an item or a shard of another kind of queue,
+    /// because this client never takes it. Sets `has_warned`, and does nothing if it is set already.
     pub(super) fn warn_of_other_items(&self, names: &[String], has_warned: &AtomicBool) {
-        if !self.order.has_claims() || has_warned.load(Ordering::Relaxed) {
+        if has_warned.load(Ordering::Relaxed) {
             return;
         }
 
+        let belongs_to_a_queue = |name| {
+            Child::classify(name) != Child::Other
+                || Order::Simple.is_item_name(name)
+                || Order::Kazoo.is_item_name(name)
+        };
         let other_item = names
             .iter()
             .map(String::as_str)
-            .find(|name| !self.order.is_item_name(name) && Child::classify(name) == Child::Item);
+            .find(|name| !self.order.is_item_name(name) && belongs_to_a_queue(name));
         if let Some(item) = other_item {
             has_warned.store(true, Ordering::Relaxed);
             tracing::warn!(
                 path = &*self.path,
                 item,
                 "this client never takes an item of another kind of queue; all clients must open \
-                 the queue with the same constructor, such as Queue::by_priority"
+                 the queue with the same type and constructor, such as Queue::by_priority"
             );
         }
     }

@@ -140,7 +140,7 @@ impl SessionSimpleQueue {
 
         // A search removes its candidate from the consumer's list, so the handle's consumer would
         // skip this item in the next take.
-        let consumer = Consumer::new(&self.paths);
+        let consumer = self.consumer.without_backlog(&self.paths);
         let client = &self.paths.client;
         loop {
             let found = consumer

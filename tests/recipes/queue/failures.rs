@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use znode::proto::OpCode;
 use znode::{Client, ConnectOptions, CreateMode, ErrorKind, Op, Outcome, Version};
-use znode_recipes::{Delivery, Item, Queue, RecipeErrorKind, ShardedQueue};
+use znode_recipes::{Delivery, Item, Queue, RecipeErrorKind, ShardedQueue, SimpleQueue};
 
 use crate::fixture::{CUTS, Fixture, delete, disconnect, is_pending, soon};
 use znode_tests::support::Capture;
@@ -442,4 +442,35 @@ async fn items_of_another_kind_of_queue_are_reported_once() {
     let log = capture.text();
     assert_eq!(log.matches("never takes an item of another kind").count(), 1, "{log}");
     assert_eq!(drain(&urgent).await, ["a", "a"]);
+}
+
+#[tokio::test]
+async fn queue_and_simple_queue_report_each_others_items_once() {
+    let (capture, _recording) = Capture::start();
+    let warnings = || capture.text().matches("never takes an item of another kind").count();
+    let fixture = Fixture::start().await;
+    let client = fixture.connect().await;
+    let with_claims = queue(&client);
+    let simple = SimpleQueue::new(&client, QUEUE);
+
+    soon(simple.put("a")).await.unwrap();
+    assert!(soon(with_claims.try_take()).await.unwrap().is_none());
+    assert_eq!(soon(simple.take()).await.unwrap(), b"a");
+    assert_eq!(warnings(), 1);
+
+    soon(with_claims.put("b")).await.unwrap();
+    assert!(soon(simple.try_take()).await.unwrap().is_none());
+    assert_eq!(warnings(), 2);
+    assert!(soon(simple.peek()).await.unwrap().is_none());
+    assert_eq!(warnings(), 2);
+}
+
+#[tokio::test]
+async fn queue_reports_the_shards_of_a_sharded_queue() {
+    let (capture, _recording) = Capture::start();
+    let fixture = Fixture::start().await;
+    let client = fixture.connect().await;
+    soon(ShardedQueue::new(&client, QUEUE).put("a")).await.unwrap();
+    assert!(soon(queue(&client).try_take()).await.unwrap().is_none());
+    assert!(capture.text().contains("never takes an item of another kind"));
 }
