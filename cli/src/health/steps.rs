@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::{join, join_all, maybe_done, try_join_all};
 use tokio::time::timeout;
+use znode::__private::connect_timeout;
 use znode::{
     Client, ConnectOptions, ConnectString, CreateMode, ErrorKind, OneshotWatcher, Version,
 };
@@ -16,6 +17,9 @@ use super::report::{Report, Status, Verdict, excuse_learners};
 
 /// How long sessions wait for the answers to `srvr`. Each new session changes the zxids.
 const STATUS_HEAD_START: Duration = Duration::from_millis(200);
+
+/// How much longer than its timeout the check waits for `connect`, whose error explains the failure.
+const EXPLANATION_TIME: Duration = Duration::from_millis(500);
 
 /// The data whose way to all servers is timed.
 const VALUE: &str = "published";
@@ -77,8 +81,8 @@ async fn open(
     options: &ConnectOptions,
     patience: Duration,
 ) -> Result<(Client, Duration), String> {
-    let connected = within(patience, options.clone().fail_fast(true).connect(&server)).await;
-    let client = connected.map_err(|fault| format!("cannot be reached: {fault}"))?;
+    let client = connect(&server, options, patience).await?;
+
     let began = Instant::now();
     let read = async {
         client.sync("/").await?;
@@ -89,6 +93,26 @@ async fn open(
     };
     within(patience, read).await?;
     Ok((client, began.elapsed()))
+}
+
+/// Connects to one server, or returns the client's explanation of the failure.
+async fn connect(
+    server: &str,
+    options: &ConnectOptions,
+    patience: Duration,
+) -> Result<Client, String> {
+    let limit = patience.min(connect_timeout(options));
+    let connecting = options.clone().fail_fast(true).connect_timeout(limit).connect(server);
+
+    // The connect timeout does not cover the requests that follow the handshake.
+    match timeout(patience.saturating_add(EXPLANATION_TIME), connecting).await {
+        Ok(Ok(client)) => Ok(client),
+        Ok(Err(error)) if error.kind() == ErrorKind::Unreachable => {
+            Err(format!("cannot be reached: {error}"))
+        }
+        Ok(Err(error)) => Err(format!("opens no session: {error}")),
+        Err(_) => Err(format!("opens no session: no answer within {patience:?}")),
+    }
 }
 
 impl Sessions {

@@ -47,6 +47,20 @@ async fn frozen_server_is_the_only_fault() {
 }
 
 #[tokio::test]
+async fn server_without_a_quorum_is_not_called_unreachable() {
+    let cluster = soon(TestingCluster::start(3)).await.unwrap();
+    let leader = soon(cluster.leader()).await;
+    let survivor = leader % 3 + 1;
+    cluster.kill(survivor % 3 + 1).await;
+    cluster.kill(leader).await;
+
+    let (code, servers) = check(&cluster.server(survivor).connect_string()).await;
+    let line = servers[0].to_string();
+    assert!(line.contains("no quorum") && !line.contains("cannot be reached"), "{line}");
+    assert_eq!(code, 1);
+}
+
+#[tokio::test]
 async fn check_needs_no_permission() {
     let fixture = Fixture::start().await;
     fixture.ok(&["acl", "set", "/", "world:anyone:a"]).await;
