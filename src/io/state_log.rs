@@ -73,7 +73,13 @@ pub(super) fn log_state(state: State, ending: Option<Ending>, shared: &Shared, s
                     "client detached; the session expires unless another client resumes it"
                 );
             }
-            _ => tracing::info!(%session_id, "session closed"),
+            Some(Ending::Closed) => tracing::info!(%session_id, "session closed"),
+            // No warning, because an application that returns from `main` awaits no confirmation.
+            _ => tracing::info!(
+                %session_id,
+                "client stopped before a server confirmed the close; the session's locks and \
+                 ephemeral nodes may stay until it expires"
+            ),
         },
         State::Expired => tracing::warn!(
             %session_id,

@@ -373,6 +373,9 @@ impl Task {
                 Ok(client) => {
                     match self.unless_stopped(options.complete(&ensemble, &client)).await? {
                         Ok(()) => return Ok(client),
+                        Err(_) if is_runtime_shutting_down(&client).await => {
+                            return Err(Stop { closer: None });
+                        }
                         Err(error) => {
                             self.record_refused_identity(&client);
                             overload_backoff = self.next.inherit_history(&client);
@@ -487,6 +490,13 @@ impl Drop for Task {
             drop(listeners);
         }
     }
+}
+
+/// Returns whether the session's task was dropped because its runtime is shutting down, and not
+/// because it has panicked. The supervisor's task may still run then, on another thread.
+async fn is_runtime_shutting_down(client: &Client) -> bool {
+    // Such a runtime cancels each new task.
+    client.has_runtime_ended() && client.runtime().spawn(async {}).await.is_err()
 }
 
 /// Returns the backoff before new sessions while servers end each one at once.

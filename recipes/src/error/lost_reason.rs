@@ -39,8 +39,9 @@ pub enum LostReason {
     /// reported the deletion first.
     #[error("another client deleted this client's node, or the session expired")]
     Deleted,
-    /// The guard was released or dropped.
-    #[error("released by this client")]
+    /// The guard was released or dropped. Other clients get the lock only when a server has deleted
+    /// its node.
+    #[error("given up by this client")]
     Released,
 }
 

@@ -4,4 +4,5 @@ mod debug;
 #[cfg(feature = "metrics")]
 mod metrics;
 mod recovery_log;
+mod shutdown_log;
 mod silent_ends;

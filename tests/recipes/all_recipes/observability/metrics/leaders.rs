@@ -30,7 +30,7 @@ async fn each_term_is_logged_and_a_follower_is_no_waiter() {
         assert!(line.starts_with("INFO") && line.contains(r#"path="/leader""#), "{line}");
     }
     assert!(first.contains("this client leads") && first.contains(&format!("epoch={epoch}")));
-    let fields = format!("epoch={epoch} reason=released by this client duration=300");
+    let fields = format!("epoch={epoch} reason=given up by this client duration=300");
     assert!(end.contains("this client no longer leads") && end.contains(&fields), "{end}");
     assert_eq!(scene.metrics.value("znode_leader_terms_total{path=/leader}"), 2);
 }
