@@ -79,8 +79,8 @@ async fn follow_sessions(shared: &Shared, mut sessions: Sessions) -> RecipeError
         }
 
         let interruption = shared.interrupt(&error);
-        // An application that closes its supervisor expects this.
-        if interruption.is_reported && !session.client.is_closing() {
+        // An application that closes its supervisor or ends its runtime expects this.
+        if interruption.is_reported && !session.client.is_closing() && !error.is_client_closed() {
             tracing::warn!(
                 session_id = %session.client.session_id(),
                 path = shared.path,

@@ -167,6 +167,12 @@ impl RecipeError {
         }
     }
 
+    /// Returns whether the application itself has ended the session: it has closed or detached the
+    /// client, or ended its runtime. That needs no warning.
+    pub(crate) fn is_client_closed(&self) -> bool {
+        self.client_error().is_some_and(|error| error.kind() == ErrorKind::Closed)
+    }
+
     pub(super) fn closest_io_kind(&self) -> io::ErrorKind {
         use RecipeErrorKind::{
             Foreign, InvalidArgument, InvalidPath, InvalidValue, Protocol, Timeout,

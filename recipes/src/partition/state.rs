@@ -305,11 +305,13 @@ impl SharedState {
     }
 
     pub(super) fn report_interruption(&self, party: &str, error: &RecipeError) {
-        tracing::warn!(
-            path = party,
-            %error,
-            "this member of a partitioner gets no parts until it has joined again"
-        );
+        if !error.is_client_closed() {
+            tracing::warn!(
+                path = party,
+                %error,
+                "this member of a partitioner gets no parts until it has joined again"
+            );
+        }
 
         let event = ShareEvent::Interrupted { error: error.clone() };
         self.change(|state| {

@@ -4,8 +4,9 @@ use std::future::pending;
 use std::sync::{Mutex, mpsc};
 
 use futures::StreamExt;
+use tokio::time::sleep;
 use znode::{ConnectOptions, ShuffledRing, Supervisor, SupervisorEvent};
-use znode_recipes::LeaderLatch;
+use znode_recipes::{Cache, LeaderLatch, Partitioner};
 use znode_testing::TestingServer;
 use znode_tests::support::{Capture, GUARD, soon};
 
@@ -28,6 +29,24 @@ async fn log_claims_no_close_or_release_that_is_not_confirmed() {
         assert_eq!(log.contains("may stay until it expires"), !is_confirmed, "{log}");
         assert!(log.contains("no longer leads") && !log.contains("released"), "{log}");
     }
+}
+
+/// The end of a runtime fails the recipes' requests with the same kind of error as `detach` does.
+#[tokio::test(start_paused = true)]
+async fn recipes_do_not_warn_if_the_application_has_ended_their_session() {
+    let server = TestingServer::start().await.unwrap();
+    let options = ConnectOptions::new().connector(server.connector());
+    let supervisor = Supervisor::connect(options, "zk").await.unwrap();
+    let _cache = Cache::supervised_tree(&supervisor, "/parts").start().await.unwrap();
+    let partitioner = Partitioner::supervised(&supervisor, "/parts", ["a"]).unwrap();
+    let _share = partitioner.join("me").await.unwrap();
+
+    let (capture, _recording) = Capture::up_to(tracing::Level::WARN.into());
+    supervisor.client().detach().await.unwrap();
+    sleep(GUARD).await; // virtual: the clock is paused
+
+    let log = capture.text();
+    assert!(!log.contains("cannot update the cache") && !log.contains("gets no parts"), "{log}");
 }
 
 /// One thread of the runtime drops the tasks, while the supervisor still runs on another one.
