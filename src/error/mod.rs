@@ -98,6 +98,8 @@ struct MissingChroot(Path);
 /// - the recipes' bookkeeping, such as witnesses, the record of a lock's last holder, skipped ids,
 ///   and the delivery counts and dead letters of a queue's `take`.
 ///
+/// If the failed request is itself such a step and got no reply, its outcome is still `Unknown`.
+///
 /// An outcome says nothing about earlier calls. If a lock's `release` fails with `NotSent`, the
 /// writes that you have made under that lock still stand.
 ///

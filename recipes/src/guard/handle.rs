@@ -474,8 +474,8 @@ impl Guard {
     /// effect, wholly or partly.
     ///
     /// Only if the lock was lost before this call, the work is never polled, and the outcome is
-    /// `NotSent`. That says nothing about a task that is already running. So spawn a task inside
-    /// the work: `guard.run(async { tokio::spawn(task).await })`.
+    /// `NotSent`. That says nothing about a spawned task or a request of a client, because these
+    /// begin without a poll. So create them inside the work: `guard.run(async { … })`.
     ///
     /// # Cancel safety
     /// Dropping the future drops the work.

@@ -261,8 +261,9 @@ impl Runner {
     fn count_moved_due_time(&mut self, period: Period) {
         self.moved_due_times = self.moved_due_times.saturating_add(1);
         if self.moved_due_times == MOVES_UNTIL_WARNING {
-            let message = "the schedule of a job keeps moving its due time, so no period runs; it \
-                           must count from its argument, not from the current time";
+            let message = "the schedule of a job keeps moving its due time, which delays or \
+                           prevents this instance's runs; its result must depend only on its \
+                           argument, not on the current time or on chance";
             log_limited!(warn, self.client(), message, &self.job.path, %period);
         }
     }
