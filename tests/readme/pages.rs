@@ -210,6 +210,17 @@ fn explored_fence_is_that_of_the_tutorial() {
     assert!(page("examples/fencing/src/account.rs").text.ends_with(code), "{code}");
 }
 
+/// rustdoc only compiles these blocks. Their copies run under faults.
+#[test]
+fn deposit_and_worker_under_faults_are_those_of_the_topics() {
+    for (topic, test) in [("transactions", "retried_deposit"), ("queues", "ordered_worker")] {
+        let text = page(&format!("tests/readme/{test}.rs")).text;
+        let (_heading, rest) = text.split_once("\n\n").unwrap();
+        let (code, _tests) = rest.split_once("\nmod tests").unwrap();
+        assert!(page(&format!("docs/{topic}.md")).text.contains(code), "{topic} lacks:\n{code}");
+    }
+}
+
 #[test]
 fn snippets_of_daily_life_are_those_of_the_manual() {
     let manual = manual();

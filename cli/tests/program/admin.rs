@@ -1,5 +1,6 @@
 //! `acl`, `quota`, `reconfig` and `check`.
 
+mod chroot;
 mod password;
 
 use serde_json::json;
