@@ -1,4 +1,4 @@
-//! The README's statements for the tables of earlier versions, and for a customer who leaves.
+//! The documented statements for the tables of earlier versions, and for a customer who leaves.
 
 use anyhow::Result;
 use billing::database::{BILL, CREATE_TABLES};
@@ -8,9 +8,9 @@ use tokio_postgres::types::Type;
 
 use crate::support::{connect, create_database, documented_sql};
 
-const CONVERSION: &str = "Convert the tables of an earlier version";
+const CONVERSION: &str = "Convert the tables of the billing example";
 
-/// The due time until which the customers have paid, according to the README.
+/// The due time until which the customers have paid, according to the manual.
 const PAID_UNTIL: &str = "2027-02-01T00:00:00Z";
 
 /// The tables of 0.1.3. The last customer has a free trial for the first 73 days, a fifth of a year.
