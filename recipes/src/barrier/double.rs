@@ -14,6 +14,9 @@ use crate::support::per_session::{PerSession, SessionState};
 /// member enters before enough members are present at the same time, and [`leave`](Inside::leave)
 /// returns only after all members have left.
 ///
+/// Keep one handle for all rounds. It remembers the round that its member has left early, which a
+/// new handle could enter again.
+///
 /// ```no_run
 /// # async fn step(round: u32) {}
 /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::RecipeError> {
@@ -55,7 +58,9 @@ use crate::support::per_session::{PerSession, SessionState};
 /// ends.
 ///
 /// The barrier is also compatible with kazoo's `DoubleBarrier` if all members stay inside until all
-/// have entered, since kazoo's members delete the `ready` node when they begin to leave.
+/// have entered, since kazoo's members delete the `ready` node when they begin to leave. Create the
+/// barrier's node first, as a persistent one. Otherwise the servers delete it between two rounds,
+/// and a kazoo member passes alone.
 #[derive(Debug, Clone)]
 #[doc(alias = "DistributedDoubleBarrier")]
 pub struct DoubleBarrier(PerSession<Entrance>);

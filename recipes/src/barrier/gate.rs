@@ -46,10 +46,12 @@ const PARENTS_MAX: usize = 10;
 ///
 /// The barrier is compatible with Curator's `DistributedBarrier` and kazoo's `Barrier`. A waiting
 /// client passes only after a server has replied that the node does not exist. A watch event alone
-/// lets no client pass: the client then reads the node again.
+/// lets no client pass: the client then reads the node again. So a waiter can miss a short opening,
+/// if the barrier is closed again before that read.
 ///
-/// Put no other recipe below the barrier's path. That recipe would close the barrier by creating
-/// its parent, and the servers would open it by deleting that container.
+/// Store no data in the barrier's node, because [`open`](Self::open) deletes it. Put no other
+/// recipe below the barrier's path. That recipe would close the barrier by creating its parent, and
+/// the servers would open it by deleting that container.
 #[derive(Debug, Clone)]
 #[doc(alias = "DistributedBarrier")]
 pub struct Barrier(PerSession<Gate>);

@@ -50,6 +50,7 @@ pub(super) struct StrategyState {
 
 impl Strategy {
     /// Creates a strategy that chooses one instance after the other, in the order of their ids.
+    /// Each new provider begins at the first instance, so keep one provider for all requests.
     #[doc(alias = "RoundRobinStrategy")]
     pub fn round_robin() -> Self {
         Self(Kind::RoundRobin)

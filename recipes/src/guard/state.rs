@@ -83,7 +83,9 @@ impl GuardState {
         }
     }
 
-    /// Returns whether the lock is held, as far as the client knows.
+    /// Returns whether the lock is held, as far as the client knows. This is also `false` while a
+    /// server restarts, so blocking work that should end with the lock tests
+    /// [`is_lost`](Self::is_lost).
     pub fn is_held(self) -> bool {
         matches!(self, Self::Held)
     }

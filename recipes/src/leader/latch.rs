@@ -16,6 +16,10 @@ use crate::node::sequence::Naming;
 /// An election in which one participant leads at a time. When the leader leaves or crashes, the
 /// participant that has waited longest becomes the leader.
 ///
+/// Keep recipes and data in [separate trees](znode::manual::recipes#keep-recipes-and-data-apart).
+/// The election creates its path and missing ancestors as containers, which the servers delete with
+/// their data once they have no children.
+///
 /// It is compatible with Curator's `LeaderLatch`, so Java and Rust processes can take part in the
 /// same election. Each participant is an ephemeral sequential node `_c_<uuid>-latch-<number>` below
 /// the path, with the participant's id as data. Other children are ignored. But if a child belongs
@@ -56,7 +60,7 @@ use crate::node::sequence::Naming;
 /// let candidacy = latch.join();
 /// println!("{} participants at {}", latch.participants().await?.len(), latch.path());
 /// println!("{:?} leads", latch.leader().await?.map(|leader| leader.id));
-/// candidacy.until_leader().await?;
+/// candidacy.until_leader().await?; // keep `candidacy`: dropping it ends the leadership
 /// # Ok(())
 /// # }
 /// ```

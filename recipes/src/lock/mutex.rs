@@ -17,7 +17,13 @@ use crate::support::per_session::PerSession;
 use crate::support::telemetry::LockKind;
 
 /// A distributed exclusive lock at a path of the ensemble. It is fair: clients get the lock in the
-/// order in which they have requested it, unless they have a [local queue](Self::with_local_queue).
+/// order in which their nodes were created, unless they have a [local
+/// queue](Self::with_local_queue). While the lock's path is still missing, that can differ from the
+/// order of the calls.
+///
+/// Keep recipes and data in [separate trees](znode::manual::recipes#keep-recipes-and-data-apart).
+/// The lock creates its path and missing ancestors as containers, which the servers delete with
+/// their data once they have no children.
 ///
 /// It is compatible with Curator's `InterProcessMutex`. Each contender is an ephemeral sequential
 /// node `_c_<uuid>-lock-<number>` below the path, and missing parents are created as containers. So
@@ -26,7 +32,8 @@ use crate::support::telemetry::LockKind;
 /// [`Layout`](crate::Layout). Other children are ignored, unless they belong to another recipe:
 /// then the lock fails with [`OtherRecipe`](crate::LockErrorKind::OtherRecipe). So it
 /// does for the lock of another Rust client that does not wait for this one; see
-/// [`LockOptions::name_prefix`]. The first sequential child that is ignored causes a warning.
+/// [`LockOptions::name_prefix`]. The first sequential child that is ignored causes a warning. Not
+/// every other recipe is detected: a mutex and a semaphore at one path can both be held.
 ///
 /// The lock is not re-entrant: a holder that requests it again waits for itself. If a holder must
 /// be able to acquire the lock again, use [`ReentrantGuard`](crate::ReentrantGuard). Debug builds

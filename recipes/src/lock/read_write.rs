@@ -16,7 +16,7 @@ use crate::support::per_session::PerSession;
 use crate::support::telemetry::LockKind;
 
 /// A distributed read-write lock at a path of the ensemble. It is fair: requests are granted in the
-/// order in which they were made.
+/// order in which their nodes were created.
 ///
 /// It is compatible with Curator's `InterProcessReadWriteLock`, with the nodes
 /// `_c_<uuid>-__READ__<number>` and `_c_<uuid>-__WRIT__<number>` below the path. It also waits for

@@ -83,6 +83,9 @@ impl Part {
 
     /// Returns whether the member should release the part; see [`recalled`](Self::recalled).
     ///
+    /// This does not report the loss of the part. Blocking or spawned work, which [`Guard::run`]
+    /// cannot drop, must also test `part.guard().state().is_lost()`.
+    ///
     /// ```no_run
     /// # async fn do_next_job(queue: &str) {}
     /// # async fn example(part: znode_recipes::Part) -> Result<(), znode_recipes::LockError> {
