@@ -70,7 +70,8 @@ impl Supervisor {
 
     /// Returns a new handle to this supervisor, with the chroot `below`. This path is relative to
     /// the chroot of the current handle. The new chroot applies in every session. The node at this
-    /// path need not exist; it is not created.
+    /// path need not exist; it is not created. The servers delete empty containers, so a chroot
+    /// must be persistent, or have a persistent child.
     ///
     /// ```no_run
     /// # async fn example(supervisor: znode::Supervisor) -> Result<(), znode::Error> {

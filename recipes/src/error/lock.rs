@@ -78,6 +78,7 @@ pub enum LockErrorKind {
     /// which clients do not sort in the same way. The node must be deleted and recreated.
     SequenceExhausted,
     /// Another recipe uses the path, too. Clients of different recipes do not wait for each other.
+    /// This is not always detected: a mutex and a semaphore at one path can both be held.
     OtherRecipe,
     /// The same lock was added twice to a [`MultiLock`](crate::MultiLock); nothing was sent.
     Duplicate,

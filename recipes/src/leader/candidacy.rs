@@ -24,7 +24,8 @@ use crate::support::sessions::Sessions;
 /// [`LeaderLatch::join`](crate::LeaderLatch::join).
 ///
 /// If this value is dropped, the candidate [leaves](Self::leave) the election in the background,
-/// with [`CloseMode::Silent`].
+/// with [`CloseMode::Silent`]. `leave` needs the value itself, so end a candidacy in an `Arc` by
+/// closing its client or supervisor.
 ///
 /// ```no_run
 /// # async fn example(client: znode::Client) {
@@ -218,7 +219,8 @@ impl Candidacy {
         self.shared.lock().guard().map(Guard::client)
     }
 
-    /// Waits until the candidate leads, and returns the fencing token of its leadership.
+    /// Waits until the candidate leads, and returns the fencing token of its leadership. Keep the
+    /// `Candidacy` afterwards, because dropping it ends the leadership.
     ///
     /// # Errors
     /// The error that has ended the candidacy; see [`LeaderLatch::lead`](crate::LeaderLatch::lead).

@@ -26,7 +26,8 @@ use crate::support::sessions::Sessions;
 /// crashes, its job waits until another instance is free.
 ///
 /// The jobs are the children of one node, which is called the group. The nodes below a job have the
-/// same names and contents as those of a [`HotStandby`].
+/// same names and contents as those of a [`HotStandby`]. Create a persistent node for each job.
+/// When a job is done, remove it with [`Client::delete_all`], or it is taken again and again.
 ///
 /// ```no_run
 /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::LockError> {

@@ -30,6 +30,10 @@ use crate::support::runtime::wall_clock;
 /// those of Curator's mutex, and the data of each node is the participant's id. With
 /// [`Layout::Kazoo`](crate::Layout::Kazoo), it is compatible with kazoo's `Election`.
 ///
+/// Keep recipes and data in [separate trees](znode::manual::recipes#keep-recipes-and-data-apart).
+/// The election creates its path and missing ancestors as containers, which the servers delete with
+/// their data once they have no children.
+///
 /// ```no_run
 /// # async fn round(epoch: znode::Zxid) {}
 /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::LockError> {

@@ -43,7 +43,7 @@ const CHECKPOINT: &str = "checkpoint";
 ///         for row in saved.map_or(0, u64::from_be_bytes)..1000 {
 ///             import(row).await;
 ///             if let Err(error) = shift.save((row + 1).to_be_bytes()).await {
-///                 eprintln!("cannot save the checkpoint: {error}"); // the next row has another
+///                 eprintln!("cannot save the checkpoint: {error}"); // rows may be repeated
 ///             }
 ///         }
 ///         ControlFlow::Break(())

@@ -25,7 +25,8 @@ use crate::support::retry::RetryBackoff;
 /// which they were added. So two clients that want the same locks never deadlock. If a lock cannot
 /// be acquired, the locks that were already acquired are released in reverse order, and the
 /// remaining ones are not requested. (Curator's multi-lock still requests the remaining locks after
-/// an error, and its timeout applies to each lock separately.)
+/// an error, and its timeout applies to each lock separately.) Curator does not sort the paths, so
+/// give them to it sorted by their bytes, or it can deadlock with this lock.
 ///
 /// If all locks are [supervised](Mutex::supervised) by one supervisor, a call that waits begins
 /// again at the first lock if it loses a lock or its session. Otherwise it can fail then.

@@ -78,6 +78,11 @@ impl PersistentNode {
     /// whenever another client deletes it. The node stays when the session ends. If the node
     /// already exists with other data, the task replaces this data.
     ///
+    /// Keep recipes and data in [separate
+    /// trees](znode::manual::recipes#keep-recipes-and-data-apart). If another recipe has created
+    /// this node as a container, it stays one, and the servers delete it with its data once it has
+    /// no children.
+    ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::RecipeError> {
     /// use znode_recipes::PersistentNode;

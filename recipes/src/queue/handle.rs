@@ -292,6 +292,9 @@ impl Queue {
     /// [`try_take`](Self::try_take). The timeout applies only to the search for an item. If an item
     /// is found in time, this method takes it, and waits for the server's reply without a timeout.
     ///
+    /// A search can take two round trips. With a shorter limit other than zero, each call can
+    /// return `None` although items are waiting.
+    ///
     /// # Errors
     /// As [`take`](Self::take).
     ///

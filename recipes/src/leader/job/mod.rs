@@ -56,7 +56,8 @@ const INSTANCES: &str = "instances";
 ///   [skip them](#old-periods).
 /// - **Each period runs at least once**: until an attempt has returned `Ok`, and that is recorded.
 ///   After a crash between the two, it runs again. So make the work idempotent, with the period's
-///   start as its key. Attempts have no limit, so a period that always fails blocks the later ones.
+///   start as its key, stored in the same transaction as the result. Attempts have no limit, so a
+///   period that always fails blocks the later ones.
 /// - **Each attempt gets the same range**, also on an instance with another schedule.
 /// - **Each attempt takes the lock anew**, so its [`Term::epoch`] is a higher fencing token, and an
 ///   instance whose attempts fail yields to the others. Nobody holds the lock between two periods.
