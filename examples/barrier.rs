@@ -67,14 +67,17 @@ async fn work(
 ) -> Result<(), Error> {
     let who = format!("member {number}");
     let barrier = DoubleBarrier::new(&client, "/steps", u32::try_from(MEMBERS)?)?;
+
     Barrier::new(&client, "/gate").wait().await?;
     timeline.say(&who, "passes the gate");
+
     for round in 1..=ROUNDS {
         counts.begun.fetch_add(1, Ordering::SeqCst);
         let inside = barrier.enter().await?;
         if counts.begun.load(Ordering::SeqCst) < round * MEMBERS {
             return Err(format!("{who} began round {round} before the others").into());
         }
+
         timeline.say(&who, format!("works, round {round}"));
         counts.ended.fetch_add(1, Ordering::SeqCst);
         inside.leave().await?;
@@ -82,7 +85,9 @@ async fn work(
             return Err(format!("{who} ended round {round} before the others").into());
         }
     }
-    let left = CountdownLatch::new(&client, "/done", u32::try_from(MEMBERS)?)?.count_down().await?;
-    timeline.say(&who, format!("is done; {left} members are not"));
+
+    let remaining =
+        CountdownLatch::new(&client, "/done", u32::try_from(MEMBERS)?)?.count_down().await?;
+    timeline.say(&who, format!("is done; {remaining} members are not"));
     Ok(())
 }

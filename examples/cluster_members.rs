@@ -104,20 +104,25 @@ async fn carry_out_commands(
 ) -> Result<(), Error> {
     let membership = Group::new(client, "/members").join(who, "idle").await?;
     let commands = Queue::new(client, format!("/commands/{who}"));
+
     loop {
         let command = commands.take().await?;
         let text = String::from_utf8(command.data().to_vec())?;
         *done += 1;
+
+        // Any other command tells the member to leave.
         let Some(("work", steps)) = text.split_once(' ') else {
             command.ack().await?;
             timeline.say(who, "leaves");
             membership.leave().await?;
             return Ok(());
         };
+
         let steps: usize = steps.parse()?;
         for step in 1..=steps {
             membership.set(format!("{step} of {steps}")).await?;
         }
+
         command.ack().await?;
         timeline.say(who, format!("has done {text}"));
         // Other programs may rely on this report, so it follows the acknowledgement.

@@ -68,7 +68,10 @@ async fn main() -> Result<(), Error> {
     let timeline = Timeline::start();
     timeline.say("main", format!("{HOSTS} hosts, {}", ensemble.describe()));
     let home = ensemble.home("config-center").await?;
-    let (mut tasks, log, mut hosts) = (JoinSet::new(), Log::default(), BTreeMap::new());
+
+    let mut tasks = JoinSet::new();
+    let log = Log::default();
+    let mut hosts = BTreeMap::new();
     for number in 0..HOSTS {
         let client = ensemble.connect_at(&home, &Cable::default()).await?;
         let host = format!("app-{number}");
@@ -76,6 +79,7 @@ async fn main() -> Result<(), Error> {
         hosts.insert(host.clone(), changes.handle());
         tasks.spawn(follow(host, changes, Arc::clone(&log), timeline));
     }
+
     let client = ensemble.connect_at(&home, &Cable::default()).await?;
     let shop = Configuration::<Limits>::new(&client, PATH);
     let say = async |what: String| {
@@ -83,6 +87,7 @@ async fn main() -> Result<(), Error> {
         timeline.say("hosts", wait_for_hosts(&hosts, &shop).await?);
         Ok::<_, Error>(())
     };
+
     let first = shop.publish(None, &Limits { workers: 8 }).await?;
     say(format!("publishes version {first}")).await?;
     let second = shop.stage(Some(first), &Limits { workers: 16 }, 20).await?;
@@ -91,6 +96,7 @@ async fn main() -> Result<(), Error> {
     say(format!("rolls version {second} out to 60 %")).await?;
     let third = shop.roll_back(second, first).await?;
     say(format!("rolls back: version {third} is equal to version {first}")).await?;
+
     let fourth = shop.stage(Some(third), &Limits { workers: 12 }, 50).await?;
     say(format!("tries version {fourth} on 50 %")).await?;
     shop.promote(fourth).await?;
@@ -109,23 +115,26 @@ async fn main() -> Result<(), Error> {
             other => return Err(format!("published over version {seen}: {other:?}").into()),
         }
     }
+
     timeline.say("other console", "publishes a text instead of limits");
     let wrong = Configuration::<String>::new(&client, PATH);
     let fifth = wrong.publish(Some(fourth), &"no limits".to_owned()).await?;
-    let refused = || {
+    let hosts_with_error = || {
         let log = log.lock().expect("the lock is not poisoned");
         log.values().filter(|(_, errors)| *errors > 0).count()
     };
-    while refused() < HOSTS {
+    while hosts_with_error() < HOSTS {
         sleep(Duration::from_millis(1)).await;
     }
     let sixth = shop.roll_back(fifth, fourth).await?;
     say(format!("rolls back: version {sixth}")).await?;
+
     drop(tasks);
     let log = log.lock().expect("the lock is not poisoned");
     if log.len() != HOSTS || !log.values().all(|(seen, _)| seen.is_sorted_by(|a, b| a < b)) {
         return Err(format!("a host has received an older version: {log:?}").into());
     }
+
     timeline.say(
         "main",
         format!("{} hosts, and none has received an older version after a newer one", log.len()),

@@ -130,16 +130,20 @@ async fn ask(port: u16) -> std::io::Result<String> {
 /// Prints all changes until no instance is left. Returns the number of changes.
 async fn watch(discovery: Discovery, timeline: Timeline) -> Result<usize, Error> {
     let mut changes = discovery.changes(SERVICE)?;
-    let (mut has_begun, mut count) = (false, 0);
+    let mut had_instances = false;
+    let mut count = 0;
+
     while let Some(instances) = changes.recv().await.transpose()? {
         let reports = instances.iter().map(|it| {
             let health = it.payload["health"].as_str().unwrap_or("without a report");
             format!("{} {health}{}", it.id, if it.enabled { "" } else { ", disabled" })
         });
         timeline.say("monitor", format!("[{}]", reports.collect::<Vec<_>>().join("; ")));
+
         count += 1;
-        has_begun |= !instances.is_empty();
-        if has_begun && instances.is_empty() {
+        // The service is also empty before its first instance has registered.
+        had_instances |= !instances.is_empty();
+        if had_instances && instances.is_empty() {
             break;
         }
     }

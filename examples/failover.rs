@@ -29,7 +29,8 @@ fn option(name: &str, default: u64) -> Result<u64, Error> {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Error> {
-    let (servers, rounds) = (option("--servers", 3)?, option("--rounds", 10)?);
+    let servers = option("--servers", 3)?;
+    let rounds = option("--rounds", 10)?;
     let started = Instant::now();
     let cluster = TestingCluster::start(servers).await?;
     let client = cluster.connect().await?;
@@ -44,6 +45,7 @@ async fn main() -> Result<(), Error> {
         while before.elapsed() < Duration::from_millis(50) {
             write(&client, &mut acknowledged).await?;
         }
+
         let leader = cluster.leader().await;
         let killed = Instant::now();
         cluster.kill(leader).await;
@@ -51,11 +53,14 @@ async fn main() -> Result<(), Error> {
         let pause = killed.elapsed();
         pauses.push(pause);
         println!("leader {leader} killed ({round}): the next write took {pause:.1?}");
+
         cluster.restart(leader).await?;
         cluster.await_converged().await;
     }
+
     pauses.sort_unstable();
-    let (median, max) = (pauses[pauses.len() / 2], pauses[pauses.len() - 1]);
+    let median = pauses[pauses.len() / 2];
+    let max = pauses[pauses.len() - 1];
     println!("median {median:.1?}, max {max:.1?}; {} writes acknowledged", acknowledged.len());
 
     if client.session_id() != session {

@@ -44,36 +44,49 @@ async fn main() -> Result<(), Error> {
     let timeline = Timeline::start();
     timeline.say("main", format!("{INSTANCES} instances, {}", ensemble.describe()));
     let home = ensemble.home("hot-standby").await?;
+
     let console = ensemble.connect_at(&home, &Cable::default()).await?;
     console.create(TABLES, "", CreateMode::Persistent).await?;
-    let (mut instances, replica) = (JoinSet::new(), Arc::default());
+
+    let mut instances = JoinSet::new();
+    let replica = Arc::default();
     for number in 1..=INSTANCES {
-        let (name, cable) = (format!("instance {number}"), Cable::default());
+        let name = format!("instance {number}");
+        let cable = Cable::default();
         let client = ensemble.connect_at(&home, &cable).await?;
         let instance = Instance { name, client, cable, replica: Arc::clone(&replica), timeline };
         instances.spawn(async move {
             if cold { instance.copy_free_tables().await } else { instance.stand_by().await }
         });
     }
+
+    // The orders are copied at the same time as the two other tables.
     let [customers, invoices, orders] = WANTED;
     tokio::try_join!(request_copy(&console, orders, timeline), async {
         request_copy(&console, customers, timeline).await?;
         request_copy(&console, invoices, timeline).await
     })?;
     drop(instances);
+
     let replica = replica.lock().expect("the lock is not poisoned");
+    check_replica(&replica, timeline)
+}
+
+/// Checks that the replica has each row, and that at most one batch of a table was copied twice.
+fn check_replica(replica: &[(String, u64)], timeline: Timeline) -> Result<(), Error> {
     for (table, rows) in WANTED {
         let rows_of = |(of, row): &(String, u64)| (of == table).then_some(*row);
         let mut copied: Vec<u64> = replica.iter().filter_map(rows_of).collect();
         let count = copied.len();
         copied.sort_unstable();
         copied.dedup();
-        let again = (count - copied.len()) as u64;
+        let duplicates = (count - copied.len()) as u64;
+
         // Rows after the last checkpoint are copied again.
-        if !copied.into_iter().eq(0..rows) || again > BATCH {
+        if !copied.into_iter().eq(0..rows) || duplicates > BATCH {
             return Err(format!("{table}: {replica:?}").into());
         }
-        timeline.say("main", format!("{table}: {rows} rows, {again} of them twice"));
+        timeline.say("main", format!("{table}: {rows} rows, {duplicates} of them twice"));
     }
     Ok(())
 }
@@ -98,10 +111,13 @@ impl Instance {
     /// Waits for its turn to copy each table, including tables that are added later.
     async fn stand_by(self) {
         let mut tables = self.client.watch_children(TABLES);
-        let (mut standbys, mut known) = (JoinSet::new(), BTreeSet::new());
-        while let Some(Ok(now)) = tables.recv().await {
-            for table in now.map_or_else(Vec::new, |(names, _)| names) {
-                let (path, this) = (format!("{TABLES}/{table}"), self.clone());
+        let mut standbys = JoinSet::new();
+        let mut known = BTreeSet::new();
+
+        while let Some(Ok(children)) = tables.recv().await {
+            for table in children.map_or_else(Vec::new, |(names, _)| names) {
+                let path = format!("{TABLES}/{table}");
+                let this = self.clone();
                 let standby = HotStandby::new(&self.client, path).with_id(&self.name);
                 if known.insert(table) {
                     standbys
@@ -109,6 +125,7 @@ impl Instance {
                 }
             }
         }
+
         self.timeline.say(&self.name, "stops, because its session has ended");
     }
 
@@ -127,16 +144,18 @@ impl Instance {
 
     /// Copies a table from its last checkpoint.
     async fn copy(self, shift: Shift) -> ControlFlow<()> {
-        let number = |data: &[u8]| std::str::from_utf8(data).ok()?.parse::<u64>().ok();
+        let parse_number = |data: &[u8]| std::str::from_utf8(data).ok()?.parse::<u64>().ok();
         let table = znode::path::name(shift.path()).to_owned();
+
         let wanted = self.client.retry_idempotent(|| self.client.get_data(shift.path())).await;
-        let Some(rows) = wanted.ok().and_then(|(rows, _)| number(&rows)) else {
+        let Some(rows) = wanted.ok().and_then(|(rows, _)| parse_number(&rows)) else {
             self.timeline.say(&self.name, format!("cannot read the size of {table}"));
             // The table is not complete, so an instance has to try again.
             sleep(Duration::from_secs(1)).await;
             return ControlFlow::Continue(());
         };
-        let from = shift.checkpoint().and_then(number).unwrap_or(0);
+
+        let from = shift.checkpoint().and_then(parse_number).unwrap_or(0);
         for row in from..rows {
             if row == from {
                 self.timeline.say(&self.name, format!("copies {table} from row {from}"));
@@ -146,6 +165,9 @@ impl Instance {
             if (row + 1).is_multiple_of(BATCH) && shift.save((row + 1).to_string()).await.is_err() {
                 return ControlFlow::Continue(());
             }
+
+            // The fault of this example: the first instance that copies the orders loses its
+            // connection between two checkpoints.
             if table == "orders" && row == 33 && from == 0 {
                 self.timeline.say(&self.name, format!("has its cable pulled out at row {row}"));
                 self.cable.pull_out();

@@ -32,7 +32,7 @@ async fn main() -> Result<(), Error> {
     while let Some(result) = candidates.join_next().await {
         result??;
     }
-    judge(&observer, timeline).await
+    check_terms(&observer, timeline).await
 }
 
 /// Takes part in the election once, leads, and resigns.
@@ -45,11 +45,14 @@ async fn take_part(
     let latch = LeaderLatch::new(&client, "/election").with_id(&who);
     let term = latch.lead().await?;
     timeline.say(&who, format!("leads, epoch {}", term.token()));
+
     let note = |what: &str| {
         let entry = format!("{} {who} {what}", term.token().0);
         term.client().create("/terms/entry-", entry, CreateMode::PersistentSequential)
     };
     note("begins").await?;
+
+    // The candidate with a cable loses its connection while it leads.
     if let Some(cable) = cable {
         cable.pull_out();
         timeline.say(&who, "has its cable pulled out");
@@ -62,6 +65,7 @@ async fn take_part(
             }
         };
     }
+
     note("resigns").await?;
     term.release().await?;
     timeline.say(&who, "resigns");
@@ -70,7 +74,7 @@ async fn take_part(
 }
 
 /// Reads the register in the order of the server's transactions.
-async fn judge(observer: &Client, timeline: Timeline) -> Result<(), Error> {
+async fn check_terms(observer: &Client, timeline: Timeline) -> Result<(), Error> {
     let mut entries = Vec::new();
     for name in observer.get_children("/terms").await? {
         let (entry, stat) = observer.get_data(&format!("/terms/{name}")).await?;

@@ -36,7 +36,7 @@ async fn main() -> Result<(), Error> {
     while let Some(result) = contenders.join_next().await {
         result??;
     }
-    judge(&observer, timeline).await
+    check_ledger(&observer, timeline).await
 }
 
 /// Takes the lock once, and writes entries while it holds the lock.
@@ -94,8 +94,8 @@ async fn lose_session(
     }
 }
 
-/// Reads the ledger in the order of the server's transactions.
-async fn judge(observer: &Client, timeline: Timeline) -> Result<(), Error> {
+/// Checks the ledger in the order of the server's transactions.
+async fn check_ledger(observer: &Client, timeline: Timeline) -> Result<(), Error> {
     let mut ledger = Vec::new();
     for name in observer.get_children("/ledger").await? {
         let (entry, stat) = observer.get_data(&format!("/ledger/{name}")).await?;
@@ -104,6 +104,7 @@ async fn judge(observer: &Client, timeline: Timeline) -> Result<(), Error> {
         ledger.push((stat.czxid, Zxid(token.parse()?), who.to_owned()));
     }
     ledger.sort();
+
     // If two contenders had held the lock at the same time, an entry with an older token would
     // follow one with a newer token.
     for pair in ledger.windows(2) {
@@ -112,12 +113,14 @@ async fn judge(observer: &Client, timeline: Timeline) -> Result<(), Error> {
             return Err(format!("{who} wrote in {at} with token {token} after {before}").into());
         }
     }
+
     let mut tokens: Vec<Zxid> = ledger.iter().map(|(_, token, _)| *token).collect();
     tokens.dedup();
     // The contender that has lost its session has not written its last entry.
     if tokens.len() != CONTENDERS || ledger.len() != CONTENDERS * ENTRIES - 1 {
         return Err(format!("{} holders, {} entries", tokens.len(), ledger.len()).into());
     }
+
     timeline.say(
         "server",
         format!(

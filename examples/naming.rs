@@ -22,11 +22,13 @@ async fn main() -> Result<(), Error> {
     let timeline = Timeline::start();
     timeline.say("main", format!("{PROCESSES} processes, {}", ensemble.describe()));
     let home = ensemble.home("naming").await?;
+
     let mut processes = JoinSet::new();
     for number in 1..=PROCESSES {
         let client = ensemble.connect_at(&home, &Cable::default()).await?;
         processes.spawn(take_ids(client, format!("process {number}"), timeline));
     }
+
     let mut ids = BTreeSet::new();
     let mut invoices = BTreeSet::new();
     while let Some(result) = processes.join_next().await {
@@ -37,6 +39,7 @@ async fn main() -> Result<(), Error> {
         ids.extend(its_ids);
         invoices.extend(its_invoices);
     }
+
     if ids.len() != PROCESSES * IDS {
         return Err("an id was given twice".into());
     }
@@ -44,6 +47,7 @@ async fn main() -> Result<(), Error> {
     if invoices != expected {
         return Err(format!("the invoices have gaps: {invoices:?}").into());
     }
+
     let invoices = invoices.len();
     timeline.say("main", format!("{} ids, none twice; {invoices} invoices, no gap", ids.len()));
     Ok(())
@@ -59,8 +63,10 @@ async fn take_ids(
     for _ in 0..IDS {
         given.push(ids.next().await?);
     }
-    let (first, last) = (given[0], given[IDS - 1]);
+    let first = given[0];
+    let last = given[IDS - 1];
     timeline.say(&who, format!("{IDS} ids from {first:#018x} to {last:#018x}"));
+
     let counter = Counter::<i64>::new(&client, "/invoices");
     let mut numbers = Vec::new();
     for _ in 0..INVOICES {

@@ -24,10 +24,12 @@ async fn main() -> Result<(), Error> {
     let summary = format!("{READERS} readers and {WRITERS} writers, {}", ensemble.describe());
     timeline.say("main", summary);
     let home = ensemble.home("read-write-lock").await?;
+
     let observer = ensemble.connect_at(&home, &Cable::default()).await?;
     for path in ["/index", "/backup"] {
         observer.create(path, "0", CreateMode::Persistent).await?;
     }
+
     let reading = Arc::new(AtomicUsize::new(0));
     let mut tasks = JoinSet::new();
     for number in 1..=READERS {
@@ -41,6 +43,7 @@ async fn main() -> Result<(), Error> {
     while let Some(done) = tasks.join_next().await {
         done??;
     }
+
     // The only reader can become a writer, and then a reader again. No other client gets the lock
     // in between.
     let lock = ReadWriteLock::new(&observer, "/lock");
@@ -49,12 +52,12 @@ async fn main() -> Result<(), Error> {
     };
     timeline.say("main", format!("becomes a writer with token {}", writer.token()));
     let last = advance(&observer, &writer).await?;
+
     let reader = writer.downgrade().await?;
-    timeline.say(
-        "main",
-        format!("becomes a reader again, and reads {}", compare(&observer, &reader).await?),
-    );
+    let value = compare(&observer, &reader).await?;
+    timeline.say("main", format!("becomes a reader again, and reads {value}"));
     reader.release().await?;
+
     if last != WRITERS * ROUNDS + 1 {
         return Err(format!("{last} writes have taken effect").into());
     }

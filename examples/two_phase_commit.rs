@@ -32,13 +32,16 @@ async fn main() -> Result<(), Error> {
     let timeline = Timeline::start();
     timeline.say("main", format!("{} services, {}", SERVICES.len(), ensemble.describe()));
     let home = ensemble.home("two-phase-commit").await?;
-    let (mut services, mut disks) = (JoinSet::new(), Vec::new());
+
+    let mut services = JoinSet::new();
+    let mut disks = Vec::new();
     for service in SERVICES {
         let client = ensemble.connect_at(&home, &Cable::default()).await?;
         let disk = Disk::default();
         disks.push(Arc::clone(&disk));
         services.spawn(keep_running(client, service, disk, timeline));
     }
+
     let shop = ensemble.connect_at(&home, &Cable::default()).await?;
     let orders = TwoPhaseCommit::new(&shop, ORDERS);
     let texts = [
@@ -54,6 +57,7 @@ async fn main() -> Result<(), Error> {
         let outcome = proposal.outcome_within(timeout).await?;
         timeline.say("shop", format!("{order} is {outcome}"));
     }
+
     // This coordinator dies right after its proposal, and no other client waits for it.
     let cable = Cable::default();
     let unlucky = ensemble.connect_at(&home, &cable).await?;
@@ -72,7 +76,7 @@ async fn main() -> Result<(), Error> {
         }
         sleep(Duration::from_millis(10)).await;
     }
-    judge(&disks, timeline)
+    check_disks(&disks, timeline)
 }
 
 /// Restarts a service whenever it has died.
@@ -170,7 +174,7 @@ async fn is_decided(client: &Client, order: &str) -> Result<bool, RecipeError> {
 }
 
 /// Checks that all services have booked the same orders, and that nothing stays reserved.
-fn judge(disks: &[Disk], timeline: Timeline) -> Result<(), Error> {
+fn check_disks(disks: &[Disk], timeline: Timeline) -> Result<(), Error> {
     let read = |disk: &Disk| disk.lock().expect("the lock is not poisoned").clone();
     let first = read(&disks[0]);
     let booked = first.values().filter(|what| **what == "booked").count();

@@ -28,22 +28,26 @@ async fn main() -> Result<(), Error> {
     timeline.say("main", format!("{} sources, {}", SOURCES.len(), ensemble.describe()));
     let home = ensemble.home("log-collectors").await?;
     let monitor = ensemble.connect_at(&home, &Cable::default()).await?;
+
     let world = Arc::new(Shared::new(SOURCES.map(|name| (name.to_owned(), 10)).into()));
     let cables = [(); 3].map(|()| Cable::default());
-    let settled = |loads: &Loads, count| loads.len() == count && is_fair(loads);
+    let is_balanced = |loads: &Loads, count| loads.len() == count && is_fair(loads);
     for (i, id) in ["ann", "bob", "cid"].into_iter().enumerate() {
         let client = ensemble.connect_at(&home, &cables[i]).await?;
-        let (world, mine) = (Arc::clone(&world), Shared::default());
-        tokio::spawn(Arc::new(Collector { id, client, world, mine, timeline }).run());
-        watch(&monitor, timeline, |loads| settled(loads, i + 1)).await?;
+        let world = Arc::clone(&world);
+        let collector = Collector { id, client, world, mine: Shared::default(), timeline };
+        tokio::spawn(Arc::new(collector).run());
+        watch(&monitor, timeline, |loads| is_balanced(loads, i + 1)).await?;
     }
+
     timeline.say("main", "api and db, which ann collects, get more lines");
     lock(&world).extend([("api".to_owned(), 50), ("db".to_owned(), 40)]);
-    let all = |loads: &Loads| loads.values().map(sum).sum::<u64>();
-    watch(&monitor, timeline, |loads| all(loads) == 130 && settled(loads, 3)).await?;
+    let total = |loads: &Loads| loads.values().map(sum).sum::<u64>();
+    watch(&monitor, timeline, |loads| total(loads) == 130 && is_balanced(loads, 3)).await?;
+
     cables[0].pull_out();
     timeline.say("main", "ann has its cable pulled out");
-    watch(&monitor, timeline, |loads| settled(loads, 2)).await?;
+    watch(&monitor, timeline, |loads| is_balanced(loads, 2)).await?;
     timeline.say("main", "each source has one collector");
     Ok(())
 }
@@ -74,11 +78,17 @@ impl Collector {
     /// Collects until the session has ended.
     async fn run(self: Arc<Self>) -> Result<(), Error> {
         let group = Group::new(&self.client, "/status");
-        let (status, mut reports) = (group.join(self.id, "").await?, group.changes());
+        let status = group.join(self.id, "").await?;
+        let mut reports = group.changes();
+
         let sources = Partitioner::new(&self.client, "/sources", SOURCES)?.with_settling(TICK);
         let mut share = sources.join(self.id).await?;
-        let (mut tick, mut drifting) = (tokio::time::interval(TICK), 0);
-        let (mut loads, mut reported) = (Loads::new(), String::new());
+
+        let mut tick = tokio::time::interval(TICK);
+        let mut unfair_ticks = 0;
+        let mut loads = Loads::new();
+        let mut reported = String::new();
+
         loop {
             tokio::select! {
                 part = share.recv() => {
@@ -95,18 +105,20 @@ impl Collector {
                         break;
                     }
                     reported = report;
+
                     // Not `is_settled`, which stays false while another collector keeps crashing.
                     let state = share.state();
                     let has_its_sources = state.due.is_subset(&state.held);
                     let source = shift(&loads, self.id).filter(|_| has_its_sources);
-                    drifting = if source.is_some() { drifting + 1 } else { 0 };
+                    unfair_ticks = if source.is_some() { unfair_ticks + 1 } else { 0 };
                     // The collector waits, because the sources may be about to be divided again.
-                    if let Some(source) = source.filter(|_| drifting % 5 == 0) {
+                    if let Some(source) = source.filter(|_| unfair_ticks % 5 == 0) {
                         tokio::spawn(Arc::clone(&self).take_over(source, share.states()));
                     }
                 }
             }
         }
+
         self.timeline.say(self.id, "has lost its session, and stops");
         Ok(())
     }

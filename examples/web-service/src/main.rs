@@ -151,13 +151,17 @@ async fn stay_registered(
 /// Cancels `stop` at SIGTERM or Ctrl+C.
 fn cancel_at_signal(stop: CancellationToken) -> io::Result<()> {
     #[cfg(unix)]
-    let (mut terminated, mut interrupted) = {
-        use tokio::signal::unix::{SignalKind, signal};
-        (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?)
-    };
+    use tokio::signal::unix::{SignalKind, signal};
+
+    #[cfg(unix)]
+    let mut terminated = signal(SignalKind::terminate())?;
+    #[cfg(unix)]
+    let mut interrupted = signal(SignalKind::interrupt())?;
     #[cfg(windows)]
-    let (mut terminated, mut interrupted) =
-        (tokio::signal::windows::ctrl_shutdown()?, tokio::signal::windows::ctrl_c()?);
+    let mut terminated = tokio::signal::windows::ctrl_shutdown()?;
+    #[cfg(windows)]
+    let mut interrupted = tokio::signal::windows::ctrl_c()?;
+
     tokio::spawn(async move {
         tokio::select! {
             _ = terminated.recv() => {}

@@ -156,18 +156,20 @@ impl Service<Request<Body>> for Replica {
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         let uri = format!("http://{}{}", self.address, request.uri());
-        let (client, has_failed) = (self.client.clone(), Arc::clone(&self.has_failed));
+        let client = self.client.clone();
+        let has_failed = Arc::clone(&self.has_failed);
         let attempt = async move {
             *request.uri_mut() = uri.parse()?;
             let (head, body) = client.request(request).await?.into_parts();
             let body = to_bytes(Body::new(body), BODY_LEN_MAX).await?;
             Ok::<_, BoxError>(Response::from_parts(head, body))
         };
+
         Box::pin(async move {
-            let answer = timeout(ATTEMPT_TIMEOUT, attempt).await;
-            let answer = answer.unwrap_or_else(|elapsed| Err(elapsed.into()));
-            has_failed.fetch_or(answer.is_err(), Ordering::Relaxed);
-            answer
+            let response = timeout(ATTEMPT_TIMEOUT, attempt).await;
+            let response = response.unwrap_or_else(|elapsed| Err(elapsed.into()));
+            has_failed.fetch_or(response.is_err(), Ordering::Relaxed);
+            response
         })
     }
 }

@@ -36,7 +36,8 @@ async fn ready(State(app): State<Arc<App>>) -> StatusCode {
 
 /// Shows the state of ZooKeeper to operators, instead of to the load balancer.
 async fn status(State(app): State<Arc<App>>) -> String {
-    let (state, is_leader) = (app.supervisor.state(), app.selector.is_leader());
+    let state = app.supervisor.state();
+    let is_leader = app.selector.is_leader();
     format!("zookeeper: {state}\nleader: {is_leader}\nreplicas: {}\n", app.replicas.count())
 }
 
