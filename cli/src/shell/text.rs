@@ -3,9 +3,13 @@
 use std::borrow::Cow;
 use std::fmt::Write as _;
 
+use base64::engine::general_purpose::{GeneralPurpose, PAD_INDIFFERENT, STANDARD};
+use base64::{Engine as _, alphabet};
 use serde_json::Value;
 
-const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+/// Like the decoder of `zkCli`, this one needs no padding, and ignores the last digit's unused bits.
+const LENIENT_BASE64: GeneralPurpose =
+    GeneralPurpose::new(&alphabet::STANDARD, PAD_INDIFFERENT.with_decode_allow_trailing_bits(true));
 
 /// Escapes control characters, including line ends, so that the text stays on one line. Valid paths
 /// do not contain any.
@@ -55,45 +59,16 @@ fn escape(text: &str, is_escaped: fn(char) -> bool) -> Cow<'_, str> {
 
 /// Encodes data as base64.
 pub(super) fn to_base64(data: &[u8]) -> String {
-    let mut text = String::with_capacity(data.len().div_ceil(3) * 4);
-    for group in data.chunks(3) {
-        let byte = |place| group.get(place).copied().unwrap_or(0);
-        let (first, second, third) = (byte(0), byte(1), byte(2));
-        let digits = [
-            first >> 2,
-            (first & 0x03) << 4 | second >> 4,
-            (second & 0x0f) << 2 | third >> 6,
-            third & 0x3f,
-        ];
-        for (place, digit) in digits.into_iter().enumerate() {
-            // A group of n bytes has n + 1 digits.
-            let digit = DIGITS.get(usize::from(digit)).filter(|_| place <= group.len());
-            text.push(digit.map_or('=', |digit| char::from(*digit)));
-        }
-    }
-    text
+    STANDARD.encode(data)
 }
 
 /// Decodes base64, with or without `=` at the end. Returns `None` if the text is not valid base64.
 pub(super) fn from_base64(text: &str) -> Option<Vec<u8>> {
-    let digits = text.trim_end_matches('=');
-    let padding = text.len() - digits.len();
-    if padding > 2 || (padding > 0 && !text.len().is_multiple_of(4)) || digits.len() % 4 == 1 {
+    // The decoder would accept incomplete padding, which `zkCli` refuses.
+    if text.ends_with('=') && !text.len().is_multiple_of(4) {
         return None;
     }
-    let mut data = Vec::with_capacity(digits.len() / 4 * 3 + 2);
-    let mut bits = 0_u32;
-    let mut count = 0;
-    for digit in digits.bytes() {
-        let value = DIGITS.iter().position(|known| *known == digit)?;
-        bits = bits << 6 | u32::try_from(value).ok()?;
-        count += 6;
-        if count >= 8 {
-            count -= 8;
-            data.push(u8::try_from(bits >> count & 0xff).ok()?);
-        }
-    }
-    Some(data)
+    LENIENT_BASE64.decode(text).ok()
 }
 
 /// Returns data in rows of 16 bytes, in hexadecimal and as ASCII, in the layout of `zkCli`.
@@ -149,7 +124,9 @@ mod tests {
             assert_eq!(from_base64(text).as_deref(), Some(data));
             assert_eq!(from_base64(text.trim_end_matches('=')).as_deref(), Some(data));
         }
-        for text in ["Z", "Zg=", "Zg===", "Z=g=", "Zm9v!", "Zm 9v"] {
+        // The unused bits of the last digit are not zero.
+        assert_eq!(from_base64("Zh==").unwrap(), b"f");
+        for text in ["Z", "Zg=", "Zg===", "====", "Zm9v====", "Z=g=", "Zm9v!", "Zm 9v"] {
             assert_eq!(from_base64(text), None, "{text}");
         }
     }
