@@ -27,22 +27,33 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
 /// Returns what is wrong. The error does not contain the entry, because a password may have been
 /// typed there by mistake.
 pub(crate) fn acl_entry(text: &str) -> Result<Acl, String> {
-    let wrong = || "expected scheme:id:permissions, such as world:anyone:r".to_owned();
-    let (scheme, rest) = text.split_once(':').ok_or_else(wrong)?;
-    let (id, letters) = rest.rsplit_once(':').ok_or_else(wrong)?;
+    let (scheme, id, perms) = split_acl_entry(text)?;
+    Acl::new(perms, scheme, id).map_err(|error| error.to_string())
+}
+
+/// Splits an ACL entry into its scheme, id and permissions. Does not check the scheme or the id.
+///
+/// # Errors
+/// Returns an error if a part is missing, or if a permission is unknown.
+pub(crate) fn split_acl_entry(text: &str) -> Result<(&str, &str, Perms), &'static str> {
+    const MALFORMED: &str = "expected scheme:id:permissions, such as world:anyone:r";
+
+    let (scheme, rest) = text.split_once(':').ok_or(MALFORMED)?;
+    let (id, letters) = rest.rsplit_once(':').ok_or(MALFORMED)?;
+
     let mut perms = Perms::NONE;
     for letter in letters.chars() {
-        perms = perms
-            | match letter {
-                'c' => Perms::CREATE,
-                'd' => Perms::DELETE,
-                'r' => Perms::READ,
-                'w' => Perms::WRITE,
-                'a' => Perms::ADMIN,
-                _ => return Err("unknown permission; expected only c, d, r, w or a".to_owned()),
-            };
+        let permission = match letter {
+            'c' => Perms::CREATE,
+            'd' => Perms::DELETE,
+            'r' => Perms::READ,
+            'w' => Perms::WRITE,
+            'a' => Perms::ADMIN,
+            _ => return Err("unknown permission; expected only c, d, r, w or a"),
+        };
+        perms = perms | permission;
     }
-    Acl::new(perms, scheme, id).map_err(|error| error.to_string())
+    Ok((scheme, id, perms))
 }
 
 /// Returns the data that an argument stands for: standard input if the argument is `-`, and

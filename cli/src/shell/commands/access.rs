@@ -4,13 +4,14 @@ use std::pin::pin;
 
 use futures::StreamExt;
 use serde_json::json;
-use znode::{Acl, Client, Perms};
+use znode::{Acl, Client};
 
 use crate::commands::acl::set_all;
 use crate::shell::answer::Answer;
 use crate::shell::arguments::Arguments;
 use crate::shell::error::CommandError;
 use crate::shell::text::one_line;
+use crate::values::{acl_entry, split_acl_entry};
 
 pub(super) async fn authenticate(
     client: &Client,
@@ -38,18 +39,20 @@ pub(super) async fn set_acl(
     client: &Client,
     arguments: &Arguments,
 ) -> Result<Answer, CommandError> {
-    let (path, version) = (arguments.path()?, arguments.version()?);
+    let path = arguments.path()?;
+    let version = arguments.version()?;
     let acl = parse_acl(arguments.word(1)?).map_err(|problem| arguments.problem(problem))?;
     if !arguments.has("R") {
         let stat = client.set_acl(path, &acl, version).await?;
         return Ok(Answer::done().with(arguments.has("s").then_some(&stat)));
     }
+
     let mut changes = pin!(set_all(client, path, &acl, version));
-    let mut refusal = None;
+    let mut first_error = None;
     while let Some(changed) = changes.next().await {
-        refusal = refusal.or(changed.err());
+        first_error = first_error.or(changed.err());
     }
-    refusal.map_or(Ok(Answer::done()), |error| Err(error.into()))
+    first_error.map_or(Ok(Answer::done()), |error| Err(error.into()))
 }
 
 pub(super) async fn who_am_i(client: &Client) -> Result<Answer, CommandError> {
@@ -79,40 +82,21 @@ pub(super) fn parse_acl(text: &str) -> Result<Vec<Acl>, String> {
     entries.iter().map(|entry| parse_entry(entry)).collect()
 }
 
-/// Returns whether an entry of an access control list ends with permissions, and so is complete.
+/// Returns whether an ACL entry ends with permissions, and so is complete.
 fn is_complete(entry: &str) -> bool {
-    let parts = entry.split_once(':').and_then(|(_, rest)| rest.rsplit_once(':'));
-    parts.is_some_and(|(_, letters)| parse_permissions(letters).is_some())
+    split_acl_entry(entry).is_ok()
 }
 
 fn parse_entry(entry: &str) -> Result<Acl, String> {
-    let parts = entry.split_once(':').and_then(|(scheme, rest)| {
-        let (id, letters) = rest.rsplit_once(':')?;
-        Some((scheme, id, parse_permissions(letters)?))
-    });
-    let Some((scheme, id, permissions)) = parts else {
+    if !is_complete(entry) {
         // The rest of the entry may contain a password.
         let scheme = entry.split(':').next().unwrap_or_default();
         return Err(format!(
             "the ACL entry that begins with \"{scheme}\" is malformed: expected \
              scheme:id:permissions, such as world:anyone:cdrwa"
         ));
-    };
-    Acl::new(permissions, scheme, id).map_err(|invalid| invalid.to_string())
-}
-
-fn parse_permissions(letters: &str) -> Option<Perms> {
-    letters.chars().try_fold(Perms::NONE, |permissions, letter| {
-        let permission = match letter {
-            'c' => Perms::CREATE,
-            'd' => Perms::DELETE,
-            'r' => Perms::READ,
-            'w' => Perms::WRITE,
-            'a' => Perms::ADMIN,
-            _ => return None,
-        };
-        Some(permissions | permission)
-    })
+    }
+    acl_entry(entry)
 }
 
 #[cfg(test)]
