@@ -84,6 +84,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     if let Some(code) = arguments.get(1..).and_then(lock::become_command) {
         return ExitCode::from(code);
     }
+
     #[cfg(unix)]
     let is_holder = arguments.get(1).is_some_and(|first| first == lock::HOLD);
     #[cfg(not(unix))]
@@ -91,26 +92,33 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     if is_holder {
         arguments.remove(1);
     }
+
     let line = match CommandLine::try_parse_from(&arguments) {
         Ok(line) => line,
-        // `--help` also gets here, and is not a failure.
-        Err(mut error) => {
-            hide_acl_entry(&mut error);
-            suggest_command(&mut error, &arguments);
-            if !error.use_stderr() {
-                let _ = error.print();
-                return ExitCode::SUCCESS;
-            }
-            // The message repeats arguments, which may be names that others have chosen.
-            for line in error.to_string().lines() {
-                let _ = writeln!(io::stderr(), "{}", escape(line));
-            }
-            return ExitCode::from(exit_code::USAGE);
-        }
+        Err(error) => return print_usage(error, &arguments),
     };
+
     let progress = Progress::new();
     let executed = execute(&line, &arguments, is_holder, &progress);
     executed.unwrap_or_else(|failure| fail(progress.explain(failure), progress))
+}
+
+/// Prints the reply to a command line that is not executed, and returns the exit code.
+fn print_usage(mut error: clap::Error, arguments: &[OsString]) -> ExitCode {
+    hide_acl_entry(&mut error);
+    suggest_command(&mut error, arguments);
+
+    // `--help` also gets here, and is not a failure.
+    if !error.use_stderr() {
+        let _ = error.print();
+        return ExitCode::SUCCESS;
+    }
+
+    // The message repeats arguments, which may be names that others have chosen.
+    for line in error.to_string().lines() {
+        let _ = writeln!(io::stderr(), "{}", escape(line));
+    }
+    ExitCode::from(exit_code::USAGE)
 }
 
 /// Reports a failure, and returns its exit code or dies of its signal.
@@ -132,7 +140,9 @@ fn fail(failure: Failure, progress: Progress) -> ExitCode {
     });
     let _ = reported.recv_timeout(LAST_MESSAGE);
     #[cfg(unix)]
-    signal.into_iter().for_each(signals::die_of);
+    if let Some(signal) = signal {
+        signals::die_of(signal);
+    }
     code
 }
 

@@ -30,6 +30,7 @@ impl<R: BufRead> LineReader<R> {
     pub(crate) fn read(&mut self, line: &mut Vec<u8>) -> io::Result<bool> {
         let invalid = |why: String| io::Error::new(io::ErrorKind::InvalidInput, why);
         line.clear();
+
         loop {
             let buffer = self.input.fill_buf()?;
             if buffer.is_empty() {
@@ -40,17 +41,22 @@ impl<R: BufRead> LineReader<R> {
             {
                 return Err(invalid(format!("the input {why}")));
             }
-            let start = usize::from(std::mem::take(&mut self.is_after_cr) && buffer[0] == b'\n');
+
+            // CR has ended the previous line, so an LF behind it is a part of that line end.
+            let completes_crlf = std::mem::take(&mut self.is_after_cr) && buffer[0] == b'\n';
+            let start = usize::from(completes_crlf);
             let rest = &buffer[start..];
             let end = rest.iter().position(|byte| matches!(byte, b'\n' | b'\r'));
             let part = &rest[..end.unwrap_or(rest.len())];
             if line.len() + part.len() > LINE_LEN_MAX {
                 return Err(invalid(format!("a line has more than {} MiB", LINE_LEN_MAX >> 20)));
             }
+
             line.extend_from_slice(part);
             self.is_after_cr = end.is_some_and(|end| rest[end] == b'\r');
-            let len = start + part.len() + usize::from(end.is_some());
-            self.input.consume(len);
+            let consumed = start + part.len() + usize::from(end.is_some());
+            self.input.consume(consumed);
+
             if line.starts_with(BYTE_ORDER_MARK) {
                 line.drain(..BYTE_ORDER_MARK.len());
             }

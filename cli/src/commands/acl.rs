@@ -54,7 +54,9 @@ impl Acl {
                 let (entries, stat) = client.get_acl(path).await?;
                 print_json(path, &entries, &stat, out);
                 if !out.is_json() {
-                    entries.iter().for_each(|entry| out.text(&entry.to_string()));
+                    for entry in &entries {
+                        out.text(&entry.to_string());
+                    }
                 }
             }
             Self::Set { path, entries, version, recursive: false } => {
@@ -103,7 +105,9 @@ async fn set_and_report(
             Err(error) => {
                 let is_denied = error.kind() == ErrorKind::NoAuth;
                 // The caller reports the last failure.
-                last_failure.replace(error.into()).iter().for_each(Failure::report);
+                if let Some(earlier) = last_failure.replace(Failure::from(error)) {
+                    earlier.report();
+                }
                 if !is_denied {
                     break;
                 }

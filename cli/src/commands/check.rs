@@ -39,9 +39,11 @@ pub(crate) struct Check {
 
 impl Check {
     pub(crate) async fn run(&self, settings: &Settings, out: &mut Output) -> Result<(), Failure> {
-        let (ensemble, options) = (settings.ensemble(), settings.options());
-        // No server is to blame for that.
+        let ensemble = settings.ensemble();
+        let options = settings.options();
+        // An unusable secret is reported before the check, which would blame a server for it.
         options.check_secrets()?;
+
         // Cron sends a mail for each message, so scripts get none.
         if io::stderr().is_terminal() {
             let writes = self.requests;
@@ -50,14 +52,16 @@ impl Check {
                  --requests sets their number"
             ));
         }
-        let all = examine(ensemble, &options, self.patience, self.requests).await;
-        for report in &all {
+
+        let reports = examine(ensemble, &options, self.patience, self.requests).await;
+        for report in &reports {
             out.line(&for_users(&to_text(report)), &to_json(report));
         }
+
         let faults =
-            all.iter().filter(|report| matches!(report.verdict, Verdict::Fault(_))).count();
+            reports.iter().filter(|report| matches!(report.verdict, Verdict::Fault(_))).count();
         if !out.is_json() {
-            out.text(&format!("{} servers, {faults} faults", all.len()));
+            out.text(&format!("{} servers, {faults} faults", reports.len()));
         }
         if faults == 0 { Ok(()) } else { Err(Failure::new(exit_code::NO, "")) }
     }

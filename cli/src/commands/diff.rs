@@ -72,6 +72,7 @@ impl Diff {
     ) -> Result<(), Failure> {
         let progress = out.progress().clone();
         progress.begin("comparing", None);
+
         let mut first =
             Reader::new(client, &self.path, !self.no_acl).with_all_counters(spool.is_some());
         let other = self.other.as_deref().unwrap_or_default();
@@ -82,25 +83,39 @@ impl Diff {
             ),
         };
         let knows_null = spool.is_none_or(|spool| spool.contents.knows_null);
-        let (mut one, mut two) = (first.next().await?, second.next().await?);
+
+        // Both sources are sorted by path, so they are merged: the one with the lower path
+        // advances.
+        let mut first_node = first.next().await?;
+        let mut second_node = second.next().await?;
         let mut lags = Lags::default();
         let mut differs = false;
         for compared in 0_u64.. {
             progress.set_summary(format!("only the first {compared} nodes were compared"));
-            let order = match (&one, &two) {
+            let order = match (&first_node, &second_node) {
                 (None, None) => break,
-                (Some(one), Some(two)) => compare(&one.path, &two.path),
+                (Some(first_node), Some(second_node)) => {
+                    compare(&first_node.path, &second_node.path)
+                }
                 (Some(_), None) => Ordering::Less,
                 (None, Some(_)) => Ordering::Greater,
             };
-            match (one.as_ref().filter(|_| order.is_le()), two.as_ref().filter(|_| order.is_ge())) {
-                (Some(one), Some(two)) => {
-                    let (original, copy) = if spool.is_some() { (two, one) } else { (one, two) };
+
+            // A node with the higher path waits for a later round.
+            let in_first = first_node.as_ref().filter(|_| order.is_le());
+            let in_second = second_node.as_ref().filter(|_| order.is_ge());
+            match (in_first, in_second) {
+                (Some(first_node), Some(second_node)) => {
+                    let (original, copy) = if spool.is_some() {
+                        (second_node, first_node)
+                    } else {
+                        (first_node, second_node)
+                    };
                     if let Some(parent) = lags.lagging_parent(original, copy) {
                         differs |= print_changes(&parent, &["sequence"], out);
                     }
-                    let changes = Changes::between(one, two, knows_null);
-                    differs |= print_changes(&one.path, &changes.names(), out);
+                    let changes = Changes::between(first_node, second_node, knows_null);
+                    differs |= print_changes(&first_node.path, &changes.names(), out);
                 }
                 (Some(NodeRecord { path, .. }), _) | (_, Some(NodeRecord { path, .. })) => {
                     let (sign, side) = if order.is_lt() { ('-', "first") } else { ('+', "second") };
@@ -109,15 +124,18 @@ impl Diff {
                 }
                 (None, None) => {}
             }
+
             out.flush_if_full().await?;
             progress.count();
+
             if order.is_le() {
-                one = first.next().await?;
+                first_node = first.next().await?;
             }
             if order.is_ge() {
-                two = second.next().await?;
+                second_node = second.next().await?;
             }
         }
+
         progress.set_summary("");
         progress.finish();
         lags.warn();

@@ -47,7 +47,11 @@ impl Holders {
                 }
                 Ok(_) => {}
                 // The caller reports the last failure.
-                Err(error) => last_failure.replace(error.into()).iter().for_each(Failure::report),
+                Err(error) => {
+                    if let Some(earlier) = last_failure.replace(Failure::from(error)) {
+                        earlier.report();
+                    }
+                }
             }
         }
         if is_empty && last_failure.is_none() && !out.is_json() {
@@ -59,35 +63,40 @@ impl Holders {
 
 fn print(lock: &Lock, out: &mut Output) {
     let Lock { path, kind, holders, waiters, doubt } = lock;
-    let name = match kind {
+    let kind_name = match kind {
         Kind::Lock => "lock",
         Kind::ReadWriteLock => "read-write-lock",
         Kind::Election => "election",
         Kind::Semaphore => "semaphore",
         Kind::QueueLine => "queue-line",
     };
+
     let is_persistent = |node: &&Node| node.stat().is_some_and(|stat| !stat.is_ephemeral());
-    let persistent = holders.iter().chain(waiters).find(is_persistent).map(|node| {
+    let persistent_warning = holders.iter().chain(waiters).find(is_persistent).map(|node| {
         format!("the node {:?} belongs to no session, so no server will delete it", node.path)
     });
-    let warnings: Vec<&String> = doubt.iter().chain(&persistent).collect();
+    let warnings: Vec<&String> = doubt.iter().chain(&persistent_warning).collect();
+
     let holders = holders.iter().map(|node| Row { node, kind: *kind, is_holder: true });
     let waiters = waiters.iter().map(|node| Row { node, kind: *kind, is_holder: false });
     if out.is_json() {
         return out.json(&json!({
             "path": path,
-            "kind": name,
+            "kind": kind_name,
             "holders": holders.map(Row::json).collect::<Value>(),
             "waiters": waiters.map(Row::json).collect::<Value>(),
             "warnings": warnings,
         }));
     }
-    out.text(&format!("{path} ({name})"));
+
+    out.text(&format!("{path} ({kind_name})"));
     for row in holders.chain(waiters) {
         out.text(&format!("  {}  {}", row.verb(), row.text()));
         out.text(&format!("         node {}", row.node.path));
     }
-    warnings.iter().for_each(|warning| out.text(&format!("  warning: {warning}")));
+    for warning in warnings {
+        out.text(&format!("  warning: {warning}"));
+    }
 }
 
 /// What is printed about one holder or waiter.

@@ -60,8 +60,12 @@ impl Quota {
             Self::Get { path } => get(client, path, out).await,
             Self::Set { path, limits } => {
                 let Limits { nodes, bytes, hard_nodes, hard_bytes } = *limits;
-                let (count, count_hard, bytes_hard) = (nodes, hard_nodes, hard_bytes);
-                let quota = znode::Quota { count, bytes, count_hard, bytes_hard };
+                let quota = znode::Quota {
+                    count: nodes,
+                    bytes,
+                    count_hard: hard_nodes,
+                    bytes_hard: hard_bytes,
+                };
                 Ok(client.set_quota(path, &quota).await?)
             }
             Self::Delete { path } => Ok(client.delete_quota(path).await?),
@@ -74,7 +78,8 @@ async fn get(client: &Client, path: &str, out: &mut Output) -> Result<(), Failur
         let what = format!("{path:?} has no quota; `znode quota set` sets one");
         return Err(Failure::new(exit_code::NO_NODE, what));
     };
-    let figures = [
+
+    let fields = [
         ("nodes", quota.count),
         ("bytes", quota.bytes),
         ("hardNodes", quota.count_hard),
@@ -82,16 +87,18 @@ async fn get(client: &Client, path: &str, out: &mut Output) -> Result<(), Failur
         ("usedNodes", Some(usage.count)),
         ("usedBytes", Some(usage.bytes)),
     ];
+
     if out.is_json() {
         let mut object = serde_json::Map::new();
         object.insert("path".to_owned(), json!(path));
-        object.extend(figures.map(|(name, figure)| (name.to_owned(), json!(figure))));
+        object.extend(fields.map(|(name, value)| (name.to_owned(), json!(value))));
         out.json(&object.into());
         return Ok(());
     }
-    for (name, figure) in figures {
-        let figure = figure.map_or("unlimited".to_owned(), |figure| figure.to_string());
-        out.text(&format!("{name} = {figure}"));
+
+    for (name, value) in fields {
+        let value = value.map_or("unlimited".to_owned(), |value| value.to_string());
+        out.text(&format!("{name} = {value}"));
     }
     Ok(())
 }

@@ -58,7 +58,9 @@ impl Ls {
         if out.is_json() {
             out.json(&json!({ "path": self.path, "children": names }));
         } else {
-            names.iter().for_each(|name| out.text(name));
+            for name in &names {
+                out.text(name);
+            }
         }
         Ok(())
     }

@@ -35,21 +35,24 @@ pub(crate) enum Reconfig {
 
 impl Reconfig {
     pub(crate) async fn run(&self, client: &Client, out: &mut Output) -> Result<(), Failure> {
-        let none: [&str; 0] = [];
+        let no_servers: [&str; 0] = [];
         let config = match self {
             Self::Show => client.get_config().await,
             Self::Add { servers } => {
-                client.reconfig(&znode::Reconfig::incremental(servers, [0; 0])).await
+                let no_ids: [u64; 0] = [];
+                client.reconfig(&znode::Reconfig::incremental(servers, no_ids)).await
             }
             Self::Remove { ids } => {
-                let change = znode::Reconfig::incremental(none, ids.iter().copied());
+                let change = znode::Reconfig::incremental(no_servers, ids.iter().copied());
                 client.reconfig(&change).await
             }
         };
+
         let (config, _) = config.map_err(|error| {
             let advice = "set `reconfigEnabled=true` in each server's zoo.cfg";
             Failure::with_advice(&error, &[(ErrorKind::Unimplemented, advice)])
         })?;
+
         let config = String::from_utf8_lossy(&config);
         if out.is_json() {
             let members: Vec<&str> =
@@ -57,7 +60,9 @@ impl Reconfig {
             let version = config.lines().find_map(|line| line.strip_prefix("version="));
             out.json(&json!({ "members": members, "version": version }));
         } else {
-            config.lines().for_each(|line| out.text(line));
+            for line in config.lines() {
+                out.text(line);
+            }
         }
         Ok(())
     }

@@ -87,6 +87,7 @@ impl Export {
         if !io::stdout().is_terminal() {
             progress.begin("exporting", None);
         }
+
         let mut reader = Reader::new(client, &self.path, !self.no_acl);
         let mut size = Size::default();
         let mut print = |line: String, out: &mut Output| {
@@ -94,18 +95,22 @@ impl Export {
             size.add(line.len()).map(|()| out.escaped(&line))
         };
         let too_large = |why| Failure::new(exit_code::OTHER, why);
+
         let mut nodes = 0;
         while let Some(record) = reader.next().await? {
+            // The first line follows the first read, so that nothing is printed if that fails.
             if nodes == 0 {
                 print(first_line().to_string(), out).map_err(too_large)?;
             }
             let printed = print(record.to_json().to_string(), out);
             printed.map_err(|why| too_large(format!("node {:?}: {why}", record.path)))?;
+
             nodes += 1;
             progress.count();
             progress.set_summary(format!("the export is incomplete after {nodes} nodes"));
             out.flush_if_full().await?;
         }
+
         print(last_line(nodes).to_string(), out).map_err(too_large)?;
         out.flush().await?;
         progress.set_summary("");
@@ -118,14 +123,17 @@ impl Import {
         let progress = out.progress();
         progress.set_summary(NOTHING_WRITTEN);
         znode::path::validate(&self.path).map_err(|error| Failure::usage(error.to_string()))?;
+
         let (input_copy, writer) = InputCopy::create_for(&self.file)?.unzip();
         let spool = Spool::read(&self.file, writer, progress).await?;
+
         let mut advice = "run the same command again to complete the import".to_owned();
         if let Some(copy) = &input_copy {
             advice += ", with the same environment and this copy of its input; then delete \
                        the copy:\n  ";
             advice += &self.command_line(settings.args(), &copy.path())?;
         }
+
         // The import finds out itself what the servers accept.
         let client = settings.connect(settings.options().request_len_max(LINE_LEN_MAX)).await?;
         let job = Job {
@@ -140,6 +148,7 @@ impl Import {
             progress,
         };
         let result = self.restore(job).await.and_then(|tally| print_tally(&tally, out));
+
         // If no server confirms this, the session ends at its timeout.
         let _ = client.close().await;
         result
@@ -155,15 +164,19 @@ impl Import {
 
     /// Returns this command for a shell, with another input.
     fn command_line(&self, ensemble: &EnsembleArgs, input: &Path) -> Result<String, Failure> {
-        let limit = (self.sequence_max != SEQUENCE_MAX).then(|| self.sequence_max.to_string());
+        let sequence_max =
+            (self.sequence_max != SEQUENCE_MAX).then(|| self.sequence_max.to_string());
         let input = input.to_string_lossy();
+
         let mut words = vec!["znode", "import"];
         for (option, value) in [
             ("--connect", &ensemble.connect),
             ("--ensemble", &ensemble.ensemble),
-            ("--sequence-max", &limit),
+            ("--sequence-max", &sequence_max),
         ] {
-            words.extend(value.iter().flat_map(|value| [option, value]));
+            if let Some(value) = value {
+                words.extend([option, value]);
+            }
         }
         for (flag, is_set) in [
             ("--overwrite", self.overwrite),
@@ -171,8 +184,11 @@ impl Import {
             ("--all-counters", self.all_counters),
             ("--no-sequence", self.no_sequence),
         ] {
-            words.extend(is_set.then_some(flag));
+            if is_set {
+                words.push(flag);
+            }
         }
+
         words.extend([self.path.as_str(), &input]);
         shlex::try_join(words).map_err(|error| Failure::usage(error.to_string()))
     }
@@ -183,6 +199,7 @@ fn print_tally(tally: &Tally, out: &mut Output) -> Result<(), Failure> {
         tally;
     out.progress().set_summary("");
     out.progress().finish();
+
     let mut text =
         format!("nodes: {created} created, {overwritten} overwritten, {unchanged} unchanged");
     let mut json =
@@ -192,6 +209,7 @@ fn print_tally(tally: &Tally, out: &mut Output) -> Result<(), Failure> {
         json["not_compared"] = json!(not_compared);
     }
     out.line(&text, &json);
+
     if !behind_original.is_empty() {
         report(&format!(
             "warning: these sequence counters were not restored, so new sequential children can \
@@ -199,6 +217,7 @@ fn print_tally(tally: &Tally, out: &mut Output) -> Result<(), Failure> {
              number:{behind_original}"
         ));
     }
+
     if behind_children.is_empty() {
         return Ok(());
     }

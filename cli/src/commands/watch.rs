@@ -53,6 +53,7 @@ impl Watch {
             true => AddWatchMode::PersistentRecursive,
             false => AddWatchMode::Persistent,
         };
+
         // This read comes before the watch, so each event is newer.
         let before = client.exists(&self.path);
         let mut watcher = client.add_watch(&self.path, mode).await.map_err(|error| {
@@ -60,18 +61,19 @@ impl Watch {
         })?;
         let mut known = before.await.ok().map(NodeState::new);
         report(&format!("watching {}", self.path));
+
         let mut reader_ended = pin!(reader_ended());
         // The state of the node after a gap. It is compared once the events before it are handled.
-        let mut found = None;
+        let mut after_gap = None;
         let mut changes = 0;
         while self.count.is_none_or(|count| changes < count) {
             let update = tokio::select! {
                 biased;
                 update = watcher.recv() => update,
-                Some(now) = ready(found) => {
-                    found = None;
-                    let kind = known.replace(now).and_then(|old| old.change(now, self.recursive));
-                    if let Some(kind) = kind {
+                Some(now) = ready(after_gap) => {
+                    after_gap = None;
+                    let old = known.replace(now);
+                    if let Some(kind) = old.and_then(|old| old.change(now, self.recursive)) {
                         let event = WatchedEvent { kind, path: self.path.clone(), zxid: None };
                         print(&WatchUpdate::Event(event), out).await?;
                         changes += 1;
@@ -84,24 +86,25 @@ impl Watch {
                 let what = format!("the session has ended: {}", client.state());
                 return Err(Failure::new(exit_code::NO_CONNECTION, what));
             };
+
             print(&update, out).await?;
             match &update {
                 WatchUpdate::Event(event) => {
                     changes += 1;
                     if event.path == self.path {
                         known = known.map(|known| known.after(event.kind));
-                        // The event may be newer than what was found.
-                        if found.is_some() {
-                            found = self.read(client).await;
+                        // The event may be newer than the state that was read after the gap.
+                        if after_gap.is_some() {
+                            after_gap = self.read(client).await;
                         }
                     }
                 }
                 WatchUpdate::Lagged(dropped) => {
                     changes += dropped;
                     known = None;
-                    found = self.read(client).await;
+                    after_gap = self.read(client).await;
                 }
-                WatchUpdate::Gap => found = self.read(client).await,
+                WatchUpdate::Gap => after_gap = self.read(client).await,
                 WatchUpdate::Unsupported => {
                     return Err(Failure::new(
                         exit_code::OTHER,

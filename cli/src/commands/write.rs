@@ -99,7 +99,8 @@ impl Set {
         out: &mut Output,
     ) -> Result<(), Failure> {
         let written = if self.create {
-            let (mode, parents) = (CreateMode::Persistent, Parents::Persistent);
+            let mode = CreateMode::Persistent;
+            let parents = Parents::Persistent;
             let stored = client.create_or_set_with_parents(&self.path, data, mode, parents).await;
             stored.map(|stored| *stored.stat())
         } else {
@@ -109,6 +110,7 @@ impl Set {
             let advice = [(ErrorKind::NoNode, "add --create to create it")];
             Failure::with_advice(&error, &advice)
         })?;
+
         if out.is_json() {
             let mut object = Map::new();
             object.insert("path".to_owned(), json!(self.path));
@@ -130,6 +132,7 @@ impl Create {
             [] => client.clone(),
             acl => client.with_default_acl(acl.to_vec()),
         };
+
         let mode = self.mode();
         let created = if self.parents {
             client.create_with_parents(&self.path, data, mode, Parents::Persistent).await
@@ -143,10 +146,13 @@ impl Create {
             ];
             Failure::with_advice(&error, &advice)
         })?;
+
         out.line(&created.path, &json!({ "path": created.path }));
         if !mode.is_ephemeral() {
             return Ok(());
         }
+
+        // An ephemeral node needs its session, so the command runs until that ends.
         out.flush().await?;
         let mut states = client.states();
         while states.recv().await.is_some() {}

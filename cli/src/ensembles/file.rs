@@ -22,19 +22,9 @@ pub(super) fn decode(bytes: &[u8]) -> Result<&str, String> {
 pub(super) fn section(text: &str, name: &str) -> Result<ConfigValues, String> {
     let file: Table = toml::from_str(text).map_err(|error| describe(text, &error))?;
     let Some(Value::Table(section)) = file.get(name) else {
-        let nested = name.split_once('.').and_then(|(first, rest)| {
-            rest.split('.').try_fold(file.get(first)?, |table, part| table.get(part))
-        });
-        if nested.is_some_and(Value::is_table) {
-            return Err(dotted(name));
-        }
-        let sections = file.iter().filter(|(_, value)| value.is_table());
-        let sections: Vec<&str> = sections.map(|(section, _)| section.as_str()).collect();
-        return Err(match sections.is_empty() {
-            true => format!("no section [{name}]; write the line [{name}] above the settings"),
-            false => format!("no section [{name}]; existing sections: {}", sections.join(", ")),
-        });
+        return Err(missing_section(&file, name));
     };
+
     if let Some((key, _)) = file.iter().find(|(_, value)| !value.is_table()) {
         let key = shown_key(key);
         return Err(format!(
@@ -48,7 +38,27 @@ pub(super) fn section(text: &str, name: &str) -> Result<ConfigValues, String> {
     if let Some((key, _)) = section.iter().find(|(_, value)| value.is_datetime()) {
         return Err(format!("[{name}] {}: expected a text in quotes", shown_key(key)));
     }
+
     section.clone().try_into().map_err(|error| format!("[{name}] {}", error.message()))
+}
+
+/// Returns the message for a file that has no section with this name.
+fn missing_section(file: &Table, name: &str) -> String {
+    // TOML reads `[a.b]` as the table `b` within the table `a`.
+    let nested = name.split_once('.').and_then(|(first, rest)| {
+        rest.split('.').try_fold(file.get(first)?, |table, part| table.get(part))
+    });
+    if nested.is_some_and(Value::is_table) {
+        return dotted(name);
+    }
+
+    let sections = file.iter().filter(|(_, value)| value.is_table());
+    let sections: Vec<&str> = sections.map(|(section, _)| section.as_str()).collect();
+    if sections.is_empty() {
+        format!("no section [{name}]; write the line [{name}] above the settings")
+    } else {
+        format!("no section [{name}]; existing sections: {}", sections.join(", "))
+    }
 }
 
 /// Returns the number of the line that contains a position.

@@ -122,30 +122,36 @@ impl Settings {
         if args.ensemble.is_some() && args.connect.is_some() {
             return Err(Failure::usage("use either --connect or --ensemble, not both"));
         }
+
         let mut values = ConfigValues::from_vars(env::vars_os()).map_err(Failure::usage)?;
         if let Some(connect) = &args.connect {
             values.set_connect(connect);
         }
+
         // Beside ZNODE_CONNECT, credentials belong to that ensemble, even if another one is named.
         let has_servers = values.contains(CONNECT);
         if has_servers && args.ensemble.is_none() {
             return ConnectConfig::from_values(values).map_err(Failure::usage);
         }
+
         let name = args.ensemble.as_deref().unwrap_or(DEFAULT);
         let config = Self::read_file(name, file)?;
-        match values.settings().next().filter(|_| !has_servers) {
-            Some(setting) => Err(Failure::usage(format!(
+        if !has_servers && let Some(setting) = values.settings().next() {
+            return Err(Failure::usage(format!(
                 "{} has no effect, because the servers come from the section [{name}] of \
                  ensembles.toml; move it there as {setting}, or set ZNODE_CONNECT",
                 values.name(setting)
-            ))),
-            None => Ok(config),
+            )));
         }
+        Ok(config)
     }
 
+    /// Reads a section of `ensembles.toml`. If `file` already has the file's content, that is used.
+    /// Otherwise the content is stored there.
     fn read_file(name: &str, file: &mut Option<Secret>) -> Result<ConnectConfig, Failure> {
         let path = file_path()?;
         let shown = path.display();
+
         let is_first_reader = file.is_none();
         let read = || read_at_most(File::open(&path)?, FILE_LEN_MAX).map(Secret::new);
         let bytes = file.take().map_or_else(read, Ok);
@@ -157,19 +163,21 @@ impl Settings {
             _ => Failure::usage(format!("{shown}: {error}")),
         })?;
         let bytes = file.insert(bytes).expose();
-        let wrong = |why: String| Failure::usage(format!("{shown}: {why}"));
-        let values = decode(bytes).and_then(|text| section(text, name)).map_err(wrong)?;
+
+        let invalid = |why: String| Failure::usage(format!("{shown}: {why}"));
+        let values = decode(bytes).and_then(|text| section(text, name)).map_err(invalid)?;
         if is_first_reader && values.has_secret() && can_others_read(&path) {
             report(&format!(
                 "{shown} contains passwords, and other users can read it: run chmod 600 {shown}"
             ));
         }
         if !values.contains(CONNECT) {
-            return Err(wrong(format!(
+            return Err(invalid(format!(
                 "the section [{name}] names no servers; add the `connect` setting"
             )));
         }
-        let config = ConnectConfig::from_values(values).map_err(wrong)?;
+
+        let config = ConnectConfig::from_values(values).map_err(invalid)?;
         Ok(config.relative_to(path.parent().unwrap_or(Path::new(""))))
     }
 

@@ -90,27 +90,33 @@ impl<'a> Finder<'a> {
             }
             return Ok(self.kazoo_semaphore(path).await?.and_then(|lock| self.if_new(lock)));
         };
-        let is_part = matches!(path.rsplit('/').next(), Some(LEASES | LOCKS | SEVERAL));
+
+        // These contenders may belong to a semaphore, which is then reported as a whole.
+        let is_semaphore_part = matches!(path.rsplit('/').next(), Some(LEASES | LOCKS | SEVERAL));
         let semaphore = match (path.strip_suffix(KAZOO_MUTEX), path::parent(path)) {
             (Some(path), _) if path::validate(path).is_ok() => self.kazoo_semaphore(path).await?,
-            (_, Some(parent)) if is_part => self.semaphore(parent).await?,
+            (_, Some(parent)) if is_semaphore_part => self.semaphore(parent).await?,
             _ => None,
         };
         if let Some(semaphore) = semaphore {
             return Ok(self.if_new(semaphore));
         }
+
         let mut kind = match found.recipe {
             Recipe::Lock => Kind::Lock,
             Recipe::ReadWriteLock => Kind::ReadWriteLock,
             Recipe::Election => Kind::Election,
             Recipe::Semaphore => return Ok(None),
         };
+
         let mut holders = self.read(path, &found.nodes).await?;
-        let mut count = rules::holder_count(&holders);
+        let mut holder_count = rules::holder_count(&holders);
         if kind == Kind::Lock && self.is_queue_line(path, &holders).await? {
-            (kind, count) = (Kind::QueueLine, 0);
+            kind = Kind::QueueLine;
+            holder_count = 0;
         }
-        let waiters = holders.split_off(count);
+
+        let waiters = holders.split_off(holder_count);
         Ok(Some(Lock { path: path.clone(), kind, holders, waiters, doubt: found.doubt }))
     }
 

@@ -51,6 +51,7 @@ impl Arguments {
         if text.len() > COMMAND_LEN_MAX {
             return Err(CommandError::TooLong);
         }
+
         let (name, value) = match text.split_once('=') {
             Some((name, value)) => (name, Some(value.to_owned())),
             None => (text, None),
@@ -58,6 +59,8 @@ impl Arguments {
         if let Some(name) = self.command.value(name) {
             return self.add_value(name, value, words);
         }
+
+        // Otherwise each letter is an option. The first one that needs a value takes the rest.
         let mut rest = text;
         while let Some(first) = rest.chars().next() {
             let (letter, after) = rest.split_at(first.len_utf8());

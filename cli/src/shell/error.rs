@@ -92,11 +92,14 @@ fn refusal(error: &znode::Error, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let advice = if error.op() == "connect" { "" } else { "; `connect` opens a new session" };
         return write!(f, "Not connected: {error}{advice}");
     }
+
     // If the error has a source, its text says more than the path: for example, that the chroot
     // does not exist.
     let Some(node) = error.path().filter(|_| error.source().is_none()) else {
         return write!(f, "{error}");
     };
+
+    // These two operations can fail because of the node's parent.
     let parent = path::parent(node).filter(|_| matches!(error.op(), "create" | "delete"));
     match (error.kind(), parent) {
         (ErrorKind::NoNode, Some(parent)) if error.op() == "create" => {

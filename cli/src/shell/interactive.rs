@@ -41,6 +41,7 @@ pub(super) async fn run(interpreter: &mut Interpreter, output: &mut Output<'_>) 
             "Connected to {place}; `help` lists the commands, Tab completes commands and paths"
         ))?;
     }
+
     loop {
         output.flush()?;
         let (returned, line) = read_line(terminal, interpreter, output).await?;
@@ -52,6 +53,7 @@ pub(super) async fn run(interpreter: &mut Interpreter, output: &mut Output<'_>) 
             Err(ReadlineError::Eof) => return Ok(()),
             Err(error) => return Err(into_io(error)),
         };
+
         terminal.remember(&line, output)?;
         if execute(interpreter, &line, output).await? == Outcome::Quit {
             return Ok(());

@@ -156,11 +156,13 @@ impl Interpreter {
         if line.trim().is_empty() {
             return Ok(Some(Answer::written()));
         }
+
         // Comments have numbers, too, as in `zkCli`.
         self.lines.push(line);
         if line.trim_start().starts_with('#') {
             return Ok(Some(Answer::written()));
         }
+
         let mut arguments = parse(line)?;
         if arguments.command.name == "redo" {
             let number = arguments.word(0)?;
@@ -168,6 +170,7 @@ impl Interpreter {
             let line = self.lines.redo(number).map_err(|problem| arguments.problem(problem))?;
             arguments = parse(&line)?;
         }
+
         let mut answer = match arguments.command.name {
             "close" => {
                 self.client.close().await?;
@@ -184,13 +187,14 @@ impl Interpreter {
         Ok(Some(answer))
     }
 
-    /// Ends the present session and then opens another one. The present session ends first, as in
-    /// `zkCli`, so that no later command reaches the old servers if the new ones do not answer.
+    /// Ends the current session and then opens another one. The current session ends first, as in
+    /// `zkCli`, so that no later command reaches the old servers if the new ones do not reply.
     async fn connect(&mut self, arguments: &Arguments) -> Result<Answer, CommandError> {
         let target = match (arguments.find(0), &self.target) {
             (Some(named), _) => {
                 let parsed = named.parse::<ConnectString>();
                 let parsed = parsed.map_err(|invalid| arguments.problem(invalid.to_string()))?;
+                // The options include credentials, which only the first ensemble may get.
                 let first = self.first.as_ref().filter(|first| first.includes(&parsed));
                 let options = first.map(|first| first.options.clone()).unwrap_or_default();
                 Target { connect_string: named.to_owned(), options }
@@ -201,14 +205,18 @@ impl Interpreter {
                 return Err(arguments.problem(problem));
             }
         };
+
         self.target = Some(target.clone());
         let closed = self.client.close().await;
         self.client = target.options.connect(&target.connect_string).await?;
         self.watching = Watching::new(&self.client);
+
         let session = self.client.session_id().to_string();
         let text = format!("Connected to {}, session {session}", self.place());
         let mut answer = Answer::new(text, json!({ "session": session }));
-        answer.notes.extend(closed.err().map(|error| error.to_string()));
+        if let Err(error) = closed {
+            answer.notes.push(error.to_string());
+        }
         Ok(answer)
     }
 

@@ -116,7 +116,9 @@ impl Shell {
         let mut output = Output::standard(self.is_json);
         let is_interactive = io::stdin().is_terminal();
         let mut interpreter = Interpreter::new(self.client, self.target, is_interactive);
+
         let ran = if is_interactive {
+            // At a terminal, a failed command does not change the exit code.
             interactive::run(&mut interpreter, &mut output).await.map(|()| true)
         } else {
             script::run(&mut interpreter, script::standard_input(), &mut output).await
@@ -127,6 +129,7 @@ impl Shell {
             }
             Err(error) => Err(error),
         };
+
         match ended {
             Ok(true) => Ok(ExitCode::SUCCESS),
             Ok(false) => Ok(ExitCode::FAILURE),

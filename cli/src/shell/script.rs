@@ -32,6 +32,7 @@ pub(super) async fn run(
                 continue;
             }
         };
+
         let outcome = match line {
             None => break,
             Some(Ok(line)) => interpreter.run(&line, output).await?,

@@ -7,7 +7,7 @@ use base64::engine::general_purpose::{GeneralPurpose, PAD_INDIFFERENT, STANDARD}
 use base64::{Engine as _, alphabet};
 use serde_json::Value;
 
-/// Like the decoder of `zkCli`, this one needs no padding, and ignores the last digit's unused bits.
+/// Like the decoder of `zkCli`, this one needs no padding, and ignores unused bits at the end.
 const LENIENT_BASE64: GeneralPurpose =
     GeneralPurpose::new(&alphabet::STANDARD, PAD_INDIFFERENT.with_decode_allow_trailing_bits(true));
 

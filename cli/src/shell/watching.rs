@@ -92,7 +92,8 @@ impl fmt::Display for Notice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Node(WatchedEvent { kind, path, zxid }) => {
-                let (path, zxid) = (one_line(path), zxid.map_or(-1, |zxid| zxid.0));
+                let path = one_line(path);
+                let zxid = zxid.map_or(-1, |zxid| zxid.0);
                 write!(f, "WatchedEvent state:SyncConnected type:{kind:?} path:{path} zxid: {zxid}")
             }
             Self::Session(State::Suspect) => f.write_str("The connection is lost; reconnecting"),

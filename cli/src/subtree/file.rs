@@ -80,8 +80,13 @@ pub(crate) struct Contents {
 
 impl Parser {
     pub(crate) fn new() -> Self {
-        let (size, sorter) = (Size::default(), Sorter::new());
-        Self { size, sorter, nodes: 0, has_first_line: false, has_last_line: false }
+        Self {
+            size: Size::default(),
+            sorter: Sorter::new(),
+            nodes: 0,
+            has_first_line: false,
+            has_last_line: false,
+        }
     }
 
     /// Reads the next line, and returns its node if it has one. The caller stores the node at
@@ -127,19 +132,24 @@ impl Parser {
         object: Map<String, Value>,
         position: u64,
     ) -> Result<Option<NodeRecord>, String> {
-        let has = |name: &str| object.get(name).is_some_and(|value| value == FORMAT);
-        let number = |name: &str| object.get(name).and_then(Value::as_u64);
-        if self.has_last_line || (has("format") && (self.has_first_line || self.nodes > 0)) {
+        let names_format = |field: &str| object.get(field).is_some_and(|value| value == FORMAT);
+        let number = |field: &str| object.get(field).and_then(Value::as_u64);
+        let is_first_line = names_format("format");
+        let is_last_line = names_format("end");
+
+        let has_begun = self.has_first_line || self.nodes > 0;
+        if self.has_last_line || (is_first_line && has_begun) {
             return Err("the input continues with more than one export".to_owned());
         }
-        if has("format") {
+
+        if is_first_line {
             self.has_first_line = true;
             return match number("version") {
                 Some(VERSION) => Ok(None),
                 _ => Err(format!("expected version {VERSION}; a higher one needs a newer znode")),
             };
         }
-        if has("end") {
+        if is_last_line {
             self.has_last_line = true;
             return match number("nodes") {
                 Some(nodes) if nodes == self.nodes => Ok(None),
@@ -150,6 +160,7 @@ impl Parser {
                 )),
             };
         }
+
         let record = NodeRecord::from_json(object)?;
         self.sorter.add(&record.path, position)?;
         self.nodes += 1;
@@ -178,12 +189,15 @@ fn object(line: &[u8]) -> Result<Option<Map<String, Value>>, String> {
     if trimmed.is_empty() {
         return Ok(None);
     }
+
     if trimmed.starts_with('[') {
         return Err(format!("{ONE_A_LINE}, not in a list; `jq -c '.[]'` converts a list"));
     }
+    // Each value needs at least one byte, so those of a short line are not counted.
     if line.len() > VALUES_MAX && has_too_many_values(line) {
         return Err(format!("the line has more than {VALUES_MAX} JSON values; {ONE_A_LINE}"));
     }
+
     match serde_json::from_str(line) {
         Ok(Value::Object(object)) => Ok(Some(object)),
         Ok(_) => Err(ONE_A_LINE.to_owned()),

@@ -105,6 +105,7 @@ impl NodeRecord {
         if let Some(unknown) = object.keys().find(|key| !FIELDS.contains(&key.as_str())) {
             return Err(format!("unknown field {}; known: {}", quoted(unknown), FIELDS.join(", ")));
         }
+
         let data = match (object.remove("data"), take_text(&mut object, "data_base64")?) {
             (None, None) => Some(Vec::new()),
             (Some(Value::Null), None) => None,
@@ -120,6 +121,7 @@ impl NodeRecord {
         if let Some(len) = data.as_ref().map(Vec::len).filter(|len| *len > DATA_LEN_MAX) {
             return Err(format!("the data has {len} bytes; {DATA_LEN_MAX} are allowed"));
         }
+
         let mode = match take_text(&mut object, "mode")?.as_deref() {
             None | Some("persistent") => CreateMode::Persistent,
             Some("container") => CreateMode::Container,
@@ -128,12 +130,14 @@ impl NodeRecord {
                 return Err(format!("mode {other}: expected \"persistent\" or \"container\""));
             }
         };
+
         let acl = object.get("acl").map(parse_acl).transpose()?;
-        let counter = |value: &Value| {
+        let parse_counter = |value: &Value| {
             let counter = value.as_u64().and_then(|counter| u32::try_from(counter).ok());
             counter.ok_or("sequence_counter: expected a whole number, such as 12")
         };
-        let sequence_counter = object.get("sequence_counter").map(counter).transpose()?;
+        let sequence_counter = object.get("sequence_counter").map(parse_counter).transpose()?;
+
         Ok(Self { path: path.to_owned(), data: data.map(Bytes::from), acl, mode, sequence_counter })
     }
 }

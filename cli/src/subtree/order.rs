@@ -59,6 +59,7 @@ impl Sorter {
     pub(crate) fn add(&mut self, path: &str, position: u64) -> Result<(), String> {
         self.is_sorted &= can_follow(path, self.last());
         self.room = self.room.and_then(|room| room.checked_sub(ENTRY_LEN + path.len()));
+
         if self.room.is_some() {
             let parent = znode::path::parent(path);
             let has_parent = parent.is_none_or(|parent| self.index.contains_key(&key(parent)));
@@ -69,6 +70,7 @@ impl Sorter {
                 ));
             }
         } else if self.is_sorted {
+            // The index is full, but a sorted input does not need it.
             self.index.clear();
         } else {
             return Err(format!(
@@ -77,6 +79,7 @@ impl Sorter {
                  sorted by name"
             ));
         }
+
         self.last = Some(path.to_owned());
         Ok(())
     }

@@ -79,15 +79,18 @@ impl<'a> Reader<'a> {
                 break;
             };
             let TreeNode { path, stat, children, .. } = node?;
+
             // Every ensemble has its own nodes below `/zookeeper`.
             let is_reserved = self.root == "/"
                 && self.client.chroot().is_root()
                 && is_within(&path, "/zookeeper");
             if path == self.root || !(stat.is_ephemeral() || is_reserved) {
                 bytes += path.len() + usize::try_from(stat.data_length).unwrap_or_default();
-                batch.push((path, children.iter().any(|name| sequence_number(name).is_some())));
+                let has_numbers = children.iter().any(|name| sequence_number(name).is_some());
+                batch.push((path, has_numbers));
             }
         }
+
         let reads = batch.iter().map(|(path, has_numbers)| self.read_node(path, *has_numbers));
         let read: Result<Vec<_>, _> = join_all(reads).await.into_iter().collect();
         self.read.extend(read?.into_iter().flatten());
@@ -104,16 +107,17 @@ impl<'a> Reader<'a> {
         let data = client.retry_idempotent(|| client.get_nullable_data(path));
         let acl = self.with_acls.then(|| client.retry_idempotent(|| client.get_acl(path)));
         let (data, acl) = join(data, OptionFuture::from(acl)).await;
-        let (Some((data, stat)), Some(acl)) = (if_exists(data)?, if_exists(acl.transpose())?)
-        else {
-            return Ok(None);
-        };
+        let data = if_exists(data)?;
+        let acl = if_exists(acl.transpose())?;
+        let Some(((data, stat), acl)) = data.zip(acl) else { return Ok(None) };
+
         let acl = acl.map(|(acl, _)| complete(path, acl)).transpose()?;
-        let below = path.strip_prefix(self.root.trim_end_matches('/')).unwrap_or(path);
-        let path = if below.is_empty() { "/" } else { below }.to_owned();
+        let relative = path.strip_prefix(self.root.trim_end_matches('/')).unwrap_or(path);
+        let path = if relative.is_empty() { "/" } else { relative }.to_owned();
+
         let has_lost_children = stat.cversion != stat.num_children;
-        let is_needed = has_numbers || has_lost_children || self.with_all_counters;
-        let sequence_counter = is_needed.then(|| stat.sequence_counter());
+        let needs_counter = has_numbers || has_lost_children || self.with_all_counters;
+        let sequence_counter = needs_counter.then(|| stat.sequence_counter());
         Ok(Some(NodeRecord { path, data, acl, mode: CreateMode::Persistent, sequence_counter }))
     }
 }

@@ -48,7 +48,8 @@ impl Spool {
         copy: Option<File>,
         progress: &Progress,
     ) -> Result<Self, Failure> {
-        let (name, progress): (PathBuf, _) = (name.into(), progress.clone());
+        let name = PathBuf::from(name);
+        let progress = progress.clone();
         let read = move || {
             if name.as_os_str() == "-" {
                 return Self::read_from(io::stdin(), copy, &progress);
@@ -87,6 +88,7 @@ impl Spool {
         let mut line = Vec::new();
         let mut position = 0;
         let mut has_restricted = false;
+
         loop {
             match lines.read(&mut line) {
                 Ok(true) => {}
@@ -97,6 +99,7 @@ impl Spool {
                 let copied = copy.write_all(&line).and_then(|()| copy.write_all(b"\n"));
                 copied.map_err(|error| unusable(&error))?;
             }
+
             let Some(record) = parser.line(&line, position).map_err(Failure::usage)? else {
                 continue;
             };
@@ -104,12 +107,15 @@ impl Spool {
             if position == 0 {
                 progress.begin("reading", None);
             }
-            has_restricted |= !record.acl.as_deref().is_none_or(access::is_open);
+            has_restricted |= record.acl.as_deref().is_some_and(|acl| !access::is_open(acl));
             position += store(record, &mut writer).map_err(|error| unusable(&error))?;
             progress.count();
         }
+
         let contents = parser.finish().map_err(Failure::usage)?;
-        copy.iter_mut().try_for_each(BufWriter::flush).map_err(|error| unusable(&error))?;
+        if let Some(copy) = &mut copy {
+            copy.flush().map_err(|error| unusable(&error))?;
+        }
         writer.into_inner().map_err(|error| unusable(error.error()))?;
         Ok(Self { file, contents, has_restricted })
     }

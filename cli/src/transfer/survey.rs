@@ -94,6 +94,7 @@ impl<'a> Survey<'a> {
         // The first run could compare all existing nodes. So it has written those that this run
         // cannot compare.
         let is_skipped = self.job.skips_unreadable || (self.is_resuming && access::is_private(acl));
+
         match &state {
             State::Missing => _ = self.missing.get_or_insert_with(|| wanted.path.clone()),
             State::Unreadable if is_skipped => {}
@@ -121,10 +122,13 @@ impl<'a> Survey<'a> {
     }
 
     async fn read_state(&self, wanted: &NodeRecord) -> Result<State, Failure> {
+        // A node below a missing one needs no request.
         if self.missing.as_ref().is_some_and(|above| is_within(&wanted.path, above)) {
             return Ok(State::Missing);
         }
-        let (client, path) = (self.job.client, self.job.path_of(wanted));
+
+        let client = self.job.client;
+        let path = self.job.path_of(wanted);
         let read = client.retry_idempotent(|| client.get_acl(&path)).await;
         if is_denied(&read) {
             return Ok(State::Unreadable);
@@ -135,6 +139,7 @@ impl<'a> Survey<'a> {
             let what = "exists and is ephemeral; delete it, or end the session that owns it";
             return Err(Failure::new(exit_code::CONFLICT, format!("node {path:?} {what}")));
         }
+
         let mut found = NodeRecord { acl: Some(acl.clone()), ..wanted.clone() };
         // Data of another length is not read, because it may be far larger than the batch.
         let has_other_len = usize::try_from(stat.data_length) != Ok(wanted.bytes().len());
@@ -146,12 +151,15 @@ impl<'a> Survey<'a> {
             let Some(read) = if_exists(read)? else { return Ok(State::Missing) };
             (found.data, stat) = read;
         }
+
         // Tools differ in whether they create a node with null or empty data. That is no conflict.
         let knows_null = self.job.overwrites && self.job.spool.contents.knows_null;
         let mut changes = Changes::between(&found, wanted, knows_null);
         changes.data |= has_other_len;
         changes.acl |= wanted.acl.is_none() && access::is_marked(&acl);
+
         let is_marked = access::is_marked(&acl) && !access::is_marked(wanted.acl_or_open());
+        // The server hides a part of this ACL, so the difference may not be real.
         if changes.acl && access::has_hidden_hash(&acl) {
             let what = match (is_marked, changes.data) {
                 (true, _) => "belongs to an unfinished import; use its input and credentials",
@@ -163,6 +171,7 @@ impl<'a> Survey<'a> {
             };
             return Err(denied(&path, what));
         }
+
         let is_unfinished = access::is_marked(&acl)
             && access::contains(&acl, wanted.acl_or_open())
             && (!changes.data || stat.data_length == 0);

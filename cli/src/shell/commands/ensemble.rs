@@ -39,6 +39,7 @@ pub(super) async fn reconfig(
     for id in arguments.values("remove").flat_map(|removed| removed.split(',')) {
         leaving.push(id.trim().parse().map_err(|_| arguments.not_a_number(id))?);
     }
+
     let is_incremental = !joining.is_empty() || !leaving.is_empty();
     let change = match (arguments.value("file")?, arguments.value("members")?, is_incremental) {
         (None, None, true) => Reconfig::incremental(joining, leaving),
@@ -52,6 +53,7 @@ pub(super) async fn reconfig(
             return Err(arguments.problem(problem.to_owned()));
         }
     };
+
     let change = match arguments.value("v")? {
         Some(version) => {
             let number = i64::from_str_radix(version.trim_start_matches("0x"), 16);
@@ -60,6 +62,7 @@ pub(super) async fn reconfig(
         }
         None => change,
     };
+
     let (config, stat) = client.reconfig(&change).await?;
     let config = String::from_utf8_lossy(&config);
     let text = format!("Committed new configuration:\n{config}");

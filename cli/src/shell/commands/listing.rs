@@ -95,22 +95,25 @@ async fn watch_all(
     let watch = client.default_watch();
     watch.get_data(path).await?;
     listing.add(path)?;
-    let mut refusal = None;
-    let mut waiting = vec![path.to_owned()];
-    while let Some(above) = waiting.pop() {
-        match watch.get_children(&above).await {
+
+    let mut first_error = None;
+    let mut stack = vec![path.to_owned()];
+    while let Some(parent) = stack.pop() {
+        match watch.get_children(&parent).await {
             Ok((mut names, _)) => {
                 names.sort_unstable();
                 for name in &names {
-                    listing.add(&path::join(&above, name))?;
+                    listing.add(&path::join(&parent, name))?;
                 }
-                waiting.extend(names.iter().rev().map(|name| path::join(&above, name)));
+                // In reverse order, so that the first child is visited next.
+                stack.extend(names.iter().rev().map(|name| path::join(&parent, name)));
             }
             // The node was deleted after its parent was read.
             Err(error) if error.kind() == ErrorKind::NoNode => {}
             Err(error) if error.is_session_over() => return Err(error.into()),
-            Err(error) => refusal = refusal.or(Some(error)),
+            Err(error) => first_error = first_error.or(Some(error)),
         }
     }
-    refusal.map_or(Ok(()), |error| Err(error.into()))
+
+    first_error.map_or(Ok(()), |error| Err(error.into()))
 }

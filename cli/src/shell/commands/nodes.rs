@@ -27,6 +27,7 @@ pub(super) async fn create(client: &Client, arguments: &Arguments) -> Result<Ans
             return Err(arguments.problem(problem.to_owned()));
         }
     };
+
     let path = arguments.path()?;
     let data = arguments.find(1).unwrap_or_default();
     let created = match arguments.find(2) {
@@ -36,6 +37,7 @@ pub(super) async fn create(client: &Client, arguments: &Arguments) -> Result<Ans
         }
         None => client.create(path, data, mode).await?,
     };
+
     let text = format!("Created {}", one_line(&created.path));
     Ok(Answer::new(text, json!({ "created": created.path })))
 }
@@ -118,7 +120,8 @@ pub(super) async fn get(client: &Client, arguments: &Arguments) -> Result<Answer
 }
 
 pub(super) async fn set(client: &Client, arguments: &Arguments) -> Result<Answer, CommandError> {
-    let (path, text) = (arguments.path()?, arguments.word(1)?);
+    let path = arguments.path()?;
+    let text = arguments.word(1)?;
     let data = if arguments.has("b") {
         let data = from_base64(text);
         data.ok_or_else(|| arguments.problem("the data is not valid base64".to_owned()))?

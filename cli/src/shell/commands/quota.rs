@@ -15,6 +15,8 @@ pub(super) async fn list(client: &Client, arguments: &Arguments) -> Result<Answe
         let text = format!("quota for {shown} does not exist.");
         return Ok(Answer::text(text, "none"));
     };
+
+    // The text has the layout of `zkCli`, where -1 means no limit.
     let limit = |limit: Option<u64>| limit.map_or("-1".to_owned(), |limit| limit.to_string());
     let text = format!(
         "Output quota for {shown} count={},bytes={}=;byteHardLimit={};countHardLimit={}\n\
@@ -26,6 +28,7 @@ pub(super) async fn list(client: &Client, arguments: &Arguments) -> Result<Answe
         usage.count,
         usage.bytes,
     );
+
     let value = json!({
         "count": quota.count, "bytes": quota.bytes,
         "countHard": quota.count_hard, "bytesHard": quota.bytes_hard,
@@ -37,21 +40,25 @@ pub(super) async fn list(client: &Client, arguments: &Arguments) -> Result<Answe
 /// Sets the limits that the options name, and keeps the other limits of the quota.
 pub(super) async fn set(client: &Client, arguments: &Arguments) -> Result<Answer, CommandError> {
     let path = arguments.path()?;
-    let (count, bytes) = (limit(arguments, "n", 1)?, limit(arguments, "b", 0)?);
-    let (count_hard, bytes_hard) = (limit(arguments, "N", 1)?, limit(arguments, "B", 0)?);
-    let named = Quota { count, bytes, count_hard, bytes_hard };
-    if named == Quota::default() {
+    let count = limit(arguments, "n", 1)?;
+    let bytes = limit(arguments, "b", 0)?;
+    let count_hard = limit(arguments, "N", 1)?;
+    let bytes_hard = limit(arguments, "B", 0)?;
+    let given = Quota { count, bytes, count_hard, bytes_hard };
+    if given == Quota::default() {
         let problem = "expected at least one of the limits -n, -b, -N and -B";
         return Err(arguments.problem(problem.to_owned()));
     }
-    let kept = client.quota(path).await?.map(|(quota, _)| quota).unwrap_or_default();
+
+    let current = client.quota(path).await?.map(|(quota, _)| quota).unwrap_or_default();
     let quota = Quota {
-        count: count.or(kept.count),
-        bytes: bytes.or(kept.bytes),
-        count_hard: count_hard.or(kept.count_hard),
-        bytes_hard: bytes_hard.or(kept.bytes_hard),
+        count: count.or(current.count),
+        bytes: bytes.or(current.bytes),
+        count_hard: count_hard.or(current.count_hard),
+        bytes_hard: bytes_hard.or(current.bytes_hard),
     };
     client.set_quota(path, &quota).await?;
+
     let mut answer = Answer::done();
     if let Some((quota, usage)) = client.quota(path).await? {
         answer.notes = exceeded(&quota, &usage);
@@ -66,20 +73,23 @@ pub(super) async fn delete(client: &Client, arguments: &Arguments) -> Result<Ans
         let text = format!("Quota does not exist for {}", one_line(path));
         return Ok(Answer::text(text, "none"));
     };
+
     let limits = [
         ("n", &mut quota.count),
         ("b", &mut quota.bytes),
         ("N", &mut quota.count_hard),
         ("B", &mut quota.bytes_hard),
     ];
-    let mut is_part = false;
+    let mut has_options = false;
     for (_, limit) in limits.into_iter().filter(|(option, _)| arguments.has(option)) {
         *limit = None;
-        is_part = true;
+        has_options = true;
     }
-    match is_part {
-        true => client.set_quota(path, &quota).await?,
-        false => client.delete_quota(path).await?,
+
+    if has_options {
+        client.set_quota(path, &quota).await?;
+    } else {
+        client.delete_quota(path).await?;
     }
     Ok(Answer::done())
 }
