@@ -111,8 +111,9 @@ impl Acceptor {
             Ok(listeners) => {
                 self.shared.begin();
                 let has_files = self.shared.lock().core.replica.settings.durable;
-                let has_servers = matches!(self.peers, Some((Network::Tcp(_), _)));
-                let descriptors = Descriptors::read(has_files || has_servers);
+                let has_tcp_peers = matches!(self.peers, Some((Network::Tcp(_), _)));
+                let descriptors = Descriptors::read(has_files || has_tcp_peers);
+
                 let mut tasks = JoinSet::new();
                 let _peers = self.peers.map(|(network, commands)| {
                     let shared = Arc::clone(&self.shared);
@@ -121,7 +122,9 @@ impl Acceptor {
                     tasks.spawn(task);
                     owner
                 });
-                let (pipes, stop) = (&mut self.pipes, &mut self.stop);
+
+                let pipes = &mut self.pipes;
+                let stop = &mut self.stop;
                 let listener_move = ListenerMove::new(system_resolver);
                 serve(&self.shared, descriptors, listeners, listener_move, pipes, stop, tasks)
                     .await;
@@ -132,6 +135,7 @@ impl Acceptor {
                 tracing::error!(%error, "cannot listen for clients; the server stops");
             }
         }
+
         // The receiver may be dropped already.
         let _ = self.stopped.send(());
     }
@@ -204,9 +208,9 @@ async fn serve(
                 listener_move.finish(shared, &mut listeners, found);
             }
             Some(pipe) = pipes.recv() => {
-                let here = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+                let localhost = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
                 if !shared.lock().refuses {
-                    spawn(&mut connections, shared, here, pipe);
+                    spawn(&mut connections, shared, localhost, pipe);
                 }
             }
             (listener, accepted) = accept(&listeners) => match accepted {
@@ -216,7 +220,8 @@ async fn serve(
                     if let Some(limit) = descriptors.exceeded(&stream, caller, shared) {
                         shared.log_refusal(peer, Refusal::descriptor_limit(limit));
                     } else {
-                        listener.spawn_connection(&mut connections, shared, peer, with_socket_options(stream));
+                        let stream = with_socket_options(stream);
+                        listener.spawn_connection(&mut connections, shared, peer, stream);
                     }
                 }
                 Err(error) => pause(shared, &error).await,
@@ -224,6 +229,7 @@ async fn serve(
             Some(_) = connections.join_next() => {}
         }
     }
+
     drop(listeners);
     connections.shutdown().await;
 }
@@ -283,8 +289,11 @@ fn with_socket_options(stream: TcpStream) -> TcpStream {
 
 async fn pause(shared: &Shared, error: &io::Error) {
     if let Some(Admitted { suppressed }) = shared.admit_log(LogTopic::Connections) {
-        let (error, similar_lines_omitted) = (socket_error(error), suppressed);
-        tracing::warn!(%error, similar_lines_omitted, "cannot accept a connection; retrying");
+        tracing::warn!(
+            error = %socket_error(error),
+            similar_lines_omitted = suppressed,
+            "cannot accept a connection; retrying"
+        );
     }
     sleep(ACCEPT_PAUSE).await;
 }

@@ -33,10 +33,10 @@ const OUTPUT_KEPT: usize = 256 * 1024;
 /// How long the server waits for a client that does not read what is left after the server has
 /// closed its connection: the remaining replies, and the end of a TLS connection. Without a limit,
 /// such a client would keep its connection open forever.
-const FAREWELL: Duration = Duration::from_secs(10);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// By how much each byte that the client reads extends this time, up to [`FAREWELL`] from then on.
-/// So a client that reads 20 kB per second receives everything. A client that reads a byte from
+/// By how much each byte that the client reads extends this time, up to [`CLOSE_TIMEOUT`] from then
+/// on. So a client that reads 20 kB per second receives everything. A client that reads a byte from
 /// time to time is disconnected.
 const TIME_FOR_BYTE: Duration = Duration::from_micros(50);
 
@@ -46,7 +46,7 @@ const LINGER: Duration = Duration::from_secs(1);
 
 /// The time limit for the greeting of another server that has connected for elections. A server
 /// sends it at once, so a connection without a greeting is from something else, or is broken.
-const GREETING: Duration = Duration::from_secs(10);
+const GREETING_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Buffers for the connection that this thread is polling. Idle connections need no buffers.
 struct Scratch {
@@ -66,7 +66,7 @@ pub(super) struct Connection<T> {
     shared: Arc<Shared>,
     conn: ConnId,
     transport: T,
-    talk: WireProtocol,
+    protocol: WireProtocol,
     /// The start of a frame whose rest has not arrived yet.
     partial: Vec<u8>,
     /// Whether the server core waits for a report that replies have been written.
@@ -102,12 +102,12 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
         Self::with(shared, conn, WireProtocol::Client { address, fresh: true }, transport)
     }
 
-    fn with(shared: Arc<Shared>, conn: ConnId, talk: WireProtocol, transport: T) -> Self {
+    fn with(shared: Arc<Shared>, conn: ConnId, protocol: WireProtocol, transport: T) -> Self {
         Self {
             shared,
             conn,
             transport,
-            talk,
+            protocol,
             partial: Vec::new(),
             is_congested: false,
             backlog: BytesMut::new(),
@@ -125,103 +125,142 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
         greets: bool,
         transport: T,
     ) -> Self {
-        let talk = match kind {
-            LinkKind::Election => {
-                WireProtocol::Election { greeting: greets.then(|| Box::pin(sleep(GREETING))) }
-            }
+        let protocol = match kind {
+            LinkKind::Election => WireProtocol::Election {
+                greeting: greets.then(|| Box::pin(sleep(GREETING_TIMEOUT))),
+            },
             LinkKind::Quorum => {
                 let frame_len_max = shared.lock().core.replica.settings.rules.frame_len_max;
                 WireProtocol::Quorum(stream::Reader::new(PacketLimits::new(frame_len_max)))
             }
         };
-        Self::with(shared, conn, talk, transport)
+        Self::with(shared, conn, protocol, transport)
     }
 
+    /// Sends the output and reads more input, in turns. Returns `Ready` when the connection ends.
     fn drive(&mut self, context: &mut Context<'_>, scratch: &mut Scratch) -> Poll<io::Result<()>> {
         scratch.output.clear();
         scratch.output.shrink_to(OUTPUT_KEPT);
-        let mut turn = self.collect(context, &mut scratch.output);
-        loop {
-            if turn == Turn::Cut {
-                return Poll::Ready(Ok(()));
-            }
-            let was_behind = !self.backlog.is_empty();
-            self.reply_delay.pass(context, &mut scratch.output);
-            let unsent = self.backlog.len() + scratch.output.len();
-            let flushed = self.flush(context, &mut scratch.output);
-            let sent = unsent - self.backlog.len();
-            if (was_behind || turn == Turn::SendMore) && sent > 0 {
-                self.state.extend(sent);
-                if matches!(self.talk, WireProtocol::Quorum(_)) {
-                    self.shared.busy(self.conn);
-                }
-            }
-            if flushed.is_pending() && self.state.is_over(context) {
+
+        let mut next = self.collect(context, &mut scratch.output);
+        while next != NextStep::Cut {
+            let had_backlog = !self.backlog.is_empty();
+            let progress = self.send(context, &mut scratch.output, next)?;
+            if !progress.is_flushed && self.state.is_over(context) {
                 self.log_unread();
-                return Poll::Ready(Ok(()));
+                break;
             }
-            let is_flushed = flushed?.is_ready();
-            if is_flushed && was_behind {
-                // If more bytes were added to the output buffer in the meantime, the task has
-                // already been woken.
-                turn = self.collect(context, &mut scratch.output);
-                continue;
-            }
-            if self.is_congested && (is_flushed || sent > 0) {
-                turn = self.process_frames(&[], &mut scratch.output);
-                continue;
-            }
-            // A client that reads slowly still sends pings, which keep its session alive.
-            if !(is_flushed || turn == Turn::Read && self.is_client()) {
+
+            next = if progress.is_flushed && had_backlog {
+                // Bytes from other tasks have waited behind the backlog. If more were added in the
+                // meantime, the task has already been woken.
+                self.collect(context, &mut scratch.output)
+            } else if self.is_congested && (progress.is_flushed || progress.sent > 0) {
+                // The server core holds requests back until it learns that replies were written.
+                self.process_frames(&[], &mut scratch.output)
+            } else if progress.is_flushed {
+                ready!(self.poll_step(context, scratch, next))?
+            } else if next == NextStep::Read && self.is_client() {
+                // A client that reads slowly still sends pings, which keep its session alive.
+                ready!(self.poll_input(context, scratch))?
+            } else {
+                // The transport wakes the task when it accepts more.
                 return Poll::Pending;
-            }
-            match turn {
-                Turn::Close if !self.reply_delay.is_empty() => return Poll::Pending,
-                Turn::Close => return self.linger(context, scratch),
-                Turn::Wait => return Poll::Pending,
-                Turn::SendMore => {
-                    // The task continues after the runtime has checked all sockets. If the task
-                    // woke itself, the requests of clients could wait for dozens of pieces.
-                    let _ = pin!(yield_now()).poll(context);
-                    return Poll::Pending;
-                }
-                Turn::Read | Turn::Cut => {}
-            }
-            let mut input = ReadBuf::new(&mut scratch.input);
-            let read = Pin::new(&mut self.transport).poll_read(context, &mut input);
-            if read.is_pending() && self.talk.lacks_greeting(context) {
-                self.shared.log_silent_server();
-                self.shared.lost(self.conn);
-                return Poll::Ready(Ok(()));
-            }
-            ready!(read)?;
-            let len = input.filled().len();
-            turn = match len {
-                0 if self.is_client() => {
-                    self.shared.ended_requests(self.conn);
-                    self.collect(context, &mut scratch.output)
-                }
-                0 => {
-                    self.shared.lost(self.conn);
-                    return Poll::Ready(Ok(()));
-                }
-                _ => self.process_frames(&scratch.input[..len], &mut scratch.output),
             };
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// Sends as much of the backlog and of `output` as the transport accepts.
+    fn send(
+        &mut self,
+        context: &mut Context<'_>,
+        output: &mut Vec<u8>,
+        next: NextStep,
+    ) -> io::Result<SendProgress> {
+        let is_long_transfer = !self.backlog.is_empty() || next == NextStep::SendMore;
+
+        self.reply_delay.pass(context, output);
+        let unsent = self.backlog.len() + output.len();
+        let flushed = self.flush(context, output);
+        let sent = unsent - self.backlog.len();
+
+        // The other side is still reading, so it gets more time.
+        if is_long_transfer && sent > 0 {
+            self.state.extend(sent);
+            if matches!(self.protocol, WireProtocol::Quorum(_)) {
+                self.shared.busy(self.conn);
+            }
+        }
+        Ok(SendProgress { sent, is_flushed: flushed?.is_ready() })
+    }
+
+    /// Takes a step once the output is flushed, and returns the step that follows it.
+    fn poll_step(
+        &mut self,
+        context: &mut Context<'_>,
+        scratch: &mut Scratch,
+        step: NextStep,
+    ) -> Poll<io::Result<NextStep>> {
+        match step {
+            NextStep::Read => self.poll_input(context, scratch),
+            NextStep::Wait => Poll::Pending,
+            NextStep::SendMore => {
+                // The task continues after the runtime has checked all sockets. If the task woke
+                // itself, the requests of clients could wait for dozens of pieces.
+                let _ = pin!(yield_now()).poll(context);
+                Poll::Pending
+            }
+            // Replies that a test delays are still sent before the connection closes.
+            NextStep::Close if !self.reply_delay.is_empty() => Poll::Pending,
+            NextStep::Close => self.linger(context, scratch).map_ok(|()| NextStep::Cut),
+            NextStep::Cut => Poll::Ready(Ok(NextStep::Cut)),
         }
     }
 
+    /// Reads from the transport once, and passes the result to the server core.
+    fn poll_input(
+        &mut self,
+        context: &mut Context<'_>,
+        scratch: &mut Scratch,
+    ) -> Poll<io::Result<NextStep>> {
+        let mut input = ReadBuf::new(&mut scratch.input);
+        let read = Pin::new(&mut self.transport).poll_read(context, &mut input);
+        if read.is_pending() && self.protocol.lacks_greeting(context) {
+            self.shared.log_silent_server();
+            self.shared.lost(self.conn);
+            return Poll::Ready(Ok(NextStep::Cut));
+        }
+        ready!(read)?;
+
+        let next = match input.filled() {
+            // A client that has shut down its writing half may still read its replies.
+            [] if self.is_client() => {
+                self.shared.ended_requests(self.conn);
+                self.collect(context, &mut scratch.output)
+            }
+            [] => {
+                self.shared.lost(self.conn);
+                NextStep::Cut
+            }
+            bytes => self.process_frames(bytes, &mut scratch.output),
+        };
+        Poll::Ready(Ok(next))
+    }
+
     fn is_client(&self) -> bool {
-        matches!(self.talk, WireProtocol::Client { .. })
+        matches!(self.protocol, WireProtocol::Client { .. })
     }
 
     /// Takes the bytes that other connections have added to the output buffer, unless the client
     /// has not yet read what was sent before and the connection stays open.
-    fn collect(&mut self, context: &Context<'_>, output: &mut Vec<u8>) -> Turn {
+    fn collect(&mut self, context: &Context<'_>, output: &mut Vec<u8>) -> NextStep {
         let mut engine = self.shared.lock();
         if engine.poll_paused(context) {
             self.is_congested = false;
-            return Turn::Wait;
+            return NextStep::Wait;
         }
+
         self.reply_delay.by = engine.reply_delay;
         if let Some(buffer) = engine.buffer(self.conn) {
             buffer.register(context);
@@ -233,34 +272,40 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
                 engine.take_output(self.conn, output);
             }
         }
+
         self.is_congested = self.is_client() && engine.is_congested(self.conn);
-        self.state.turn(self.conn, &mut engine)
+        self.state.next_step(self.conn, &mut engine)
     }
 
     /// Tells the server core how much is left to write, and passes every complete frame to it.
-    fn process_frames(&mut self, bytes: &[u8], output: &mut Vec<u8>) -> Turn {
+    fn process_frames(&mut self, bytes: &[u8], output: &mut Vec<u8>) -> NextStep {
         let mut engine = self.shared.lock();
         engine.read_clock();
         self.reply_delay.by = engine.reply_delay;
+
         let has_backlog = !self.backlog.is_empty();
         if let Some(buffer) = engine.buffer(self.conn).filter(|_| self.is_client()) {
             buffer.is_behind = has_backlog;
             let unsent = self.backlog.len() + buffer.bytes.len();
             engine.input(Input::Written { conn: self.conn, unsent });
         }
+
+        // The bytes are copied only if a frame spans several reads.
         let mut word = None;
         if self.partial.is_empty() {
-            let rest = frames(&mut engine, self.conn, &mut self.talk, &mut word, bytes);
+            let rest = frames(&mut engine, self.conn, &mut self.protocol, &mut word, bytes);
             self.partial = rest.to_vec();
         } else {
             let mut partial = std::mem::take(&mut self.partial);
             partial.extend_from_slice(bytes);
-            let rest = frames(&mut engine, self.conn, &mut self.talk, &mut word, &partial).len();
-            if rest > 0 {
-                partial.drain(..partial.len() - rest);
+            let rest_len =
+                frames(&mut engine, self.conn, &mut self.protocol, &mut word, &partial).len();
+            if rest_len > 0 {
+                partial.drain(..partial.len() - rest_len);
                 self.partial = partial;
             }
         }
+
         if let Some(word) = word {
             let mut sizes = (0, 0);
             if engine.core.replica.settings.words.needs_sizes(word) {
@@ -278,28 +323,31 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
             }
             engine.input(Input::FourLetterWord { conn: self.conn, word, sizes });
         }
+
         // Behind a backlog, bytes from other tasks stay in the output buffer, which has a limit.
-        let mut own = None;
+        let mut own_output = None;
         if let Some(buffer) = engine.buffer(self.conn)
             && buffer.snapshot_at.is_none()
             && (!has_backlog || buffer.bytes.is_empty())
         {
             output.append(&mut buffer.bytes);
-            own = Some((self.conn, output));
+            own_output = Some((self.conn, output));
         }
-        self.shared.settle(&mut engine, own);
+        self.shared.settle(&mut engine, own_output);
+
         self.is_congested = self.is_client() && engine.is_congested(self.conn);
-        self.state.turn(self.conn, &mut engine)
+        self.state.next_step(self.conn, &mut engine)
     }
 
     /// Writes all bytes. Bytes that the transport does not accept are kept in the backlog.
     fn flush(&mut self, context: &mut Context<'_>, output: &mut Vec<u8>) -> Poll<io::Result<()>> {
-        let mut sent = 0;
-        let kept = !self.backlog.is_empty();
-        if kept {
+        let has_backlog = !self.backlog.is_empty();
+        if has_backlog {
             self.backlog.extend_from_slice(output);
         }
-        let bytes = if kept { &self.backlog[..] } else { &output[..] };
+
+        let bytes = if has_backlog { &self.backlog[..] } else { &output[..] };
+        let mut sent = 0;
         let outcome = loop {
             if sent == bytes.len() {
                 break Poll::Ready(Ok(()));
@@ -311,9 +359,10 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
                 Poll::Pending => break Poll::Pending,
             }
         };
-        if kept && outcome.is_ready() {
+
+        if has_backlog && outcome.is_ready() {
             self.backlog = BytesMut::new();
-        } else if kept {
+        } else if has_backlog {
             // Advancing the buffer moves no bytes. A long reply is written in many small parts.
             self.backlog.advance(sent);
         } else if sent < output.len() {
@@ -323,6 +372,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
         // Each thread has such a buffer, and may not need a large one again for a long time.
         output.shrink_to(2 * REPLIES_LEN_MAX);
         ready!(outcome)?;
+
         // TLS buffers the bytes that the socket did not accept. A plain socket needs no flush.
         self.unflushed |= sent > 0;
         if self.unflushed {
@@ -345,6 +395,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
             ready!(shut)?;
             self.state = State::Lingering(Box::pin(sleep(LINGER)));
         }
+
         // The timer is polled before the data is read. If a client sends without end, the reads use
         // up the budget that tokio gives to a task, and timers do not fire without a budget.
         let is_over = self.state.is_over(context);
@@ -362,15 +413,23 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
     /// Logs that a client has not read the last data in time. Another server does not need the rest
     /// of a connection that this server has given up, so nothing is logged about it.
     fn log_unread(&self) {
-        if let WireProtocol::Client { address, .. } = self.talk {
+        if let WireProtocol::Client { address, .. } = self.protocol {
             self.shared.log_disconnected(address, Refusal::UNREAD_REPLIES);
         }
     }
 }
 
+/// The result of an attempt to send a connection's output.
+struct SendProgress {
+    /// The number of bytes that the transport has accepted.
+    sent: usize,
+    /// Whether nothing is left in the backlog or in the transport's buffer.
+    is_flushed: bool,
+}
+
 /// What a connection does next, after it has sent all replies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Turn {
+enum NextStep {
     /// Read more data.
     Read,
     /// Read nothing for now.
@@ -386,24 +445,26 @@ enum Turn {
 impl State {
     /// Returns what the connection does next. If the server has closed the connection, this frees
     /// its slot.
-    fn turn(&mut self, conn: ConnId, engine: &mut Engine) -> Turn {
+    fn next_step(&mut self, conn: ConnId, engine: &mut Engine) -> NextStep {
         if !matches!(self, Self::Open) {
-            return Turn::Close;
+            return NextStep::Close;
         }
-        let Some(buffer) = engine.buffer(conn) else { return Turn::Cut };
-        let (end, has_snapshot) = (buffer.end, buffer.snapshot_at.is_some());
+        let Some(buffer) = engine.buffer(conn) else { return NextStep::Cut };
+
+        let has_snapshot = buffer.snapshot_at.is_some();
+        let end = buffer.end;
         match end {
-            None if has_snapshot => Turn::SendMore,
-            None if engine.may_read(conn) => Turn::Read,
-            None => Turn::Wait,
+            None if has_snapshot => NextStep::SendMore,
+            None if engine.may_read(conn) => NextStep::Read,
+            None => NextStep::Wait,
             Some(End::Cut) => {
                 engine.release(conn);
-                Turn::Cut
+                NextStep::Cut
             }
             Some(End::Close) => {
                 engine.release(conn);
-                *self = Self::Closing(Box::pin(sleep(FAREWELL)));
-                Turn::Close
+                *self = Self::Closing(Box::pin(sleep(CLOSE_TIMEOUT)));
+                NextStep::Close
             }
         }
     }
@@ -413,7 +474,7 @@ impl State {
         if let Self::Closing(deadline) = self {
             let count = u32::try_from(accepted).unwrap_or(u32::MAX);
             let extended = deadline.deadline() + TIME_FOR_BYTE.saturating_mul(count);
-            let latest = sleep(FAREWELL).deadline();
+            let latest = sleep(CLOSE_TIMEOUT).deadline();
             deadline.as_mut().reset(extended.min(latest));
         }
     }

@@ -93,7 +93,8 @@ impl Engine {
     /// a fault between the two. Without one, the other server is silent only because its thread
     /// gets no processor time. If it stops, its connections are closed.
     pub(super) fn restart_sync_limit(&mut self, now: Moment) {
-        if let (Some(plug), Some(peer)) = (&self.cluster_faults, self.core.peer.as_deref_mut())
+        if let Some(plug) = &self.cluster_faults
+            && let Some(peer) = self.core.peer.as_deref_mut()
             && !plug.take_resumed()
         {
             peer.restart_sync_limit(now, |other| !plug.has_fault(other));

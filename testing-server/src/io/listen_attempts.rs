@@ -61,7 +61,10 @@ impl ListenAttempts {
         context: &mut Context<'_>,
     ) -> Poll<io::Result<Vec<SocketAddr>>> {
         let found = ready!(self.current.as_mut().poll(context));
-        let (host, resolver, pause) = (self.host.clone(), self.resolver, self.pause);
+
+        let host = self.host.clone();
+        let resolver = self.resolver;
+        let pause = self.pause;
         self.current = Box::pin(async move {
             sleep(pause).await;
             look_up(host, resolver).await

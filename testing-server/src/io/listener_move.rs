@@ -59,11 +59,12 @@ impl ListenerMove {
         listeners: &mut [OpenListener],
         found: io::Result<Vec<SocketAddr>>,
     ) {
+        let Some(attempts) = &self.attempts else { return };
         // The first listener is the one for plain text.
-        let (Some(attempts), Some(listener)) = (&self.attempts, listeners.first_mut()) else {
-            return;
-        };
-        let (host, port) = (attempts.host().host(), attempts.host().port());
+        let Some(listener) = listeners.first_mut() else { return };
+
+        let host = attempts.host().host();
+        let port = attempts.host().port();
         match found.and_then(|found| listener.move_to(&found)) {
             Ok(moved) => {
                 if let Some(address) = moved {

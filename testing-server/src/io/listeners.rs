@@ -64,10 +64,12 @@ impl ListenAddresses {
     /// # Errors
     /// A port is in use, or the operating system refuses an address.
     pub(crate) fn bind(&self) -> io::Result<(Self, Listeners)> {
-        let (mut opened, mut listeners) = (self.clone(), Vec::new());
+        let mut opened = self.clone();
+        let mut listeners = Vec::new();
         if self.simulated_host.is_some() {
             return Ok((opened, listeners));
         }
+
         if self.plain().is_some() {
             let protocol = self.plain_protocol();
             opened.plain = bind(self.plain, protocol, self.client_sockets, &mut listeners)?;
@@ -80,6 +82,7 @@ impl ListenAddresses {
             let bound = bind(address, protocol, self.client_sockets, &mut listeners)?;
             secure.address = Some(bound);
         }
+
         #[cfg(feature = "admin")]
         if let Some(port) = opened.admin.take() {
             let options = self.client_sockets.for_other_ports();
@@ -91,6 +94,7 @@ impl ListenAddresses {
             let options = self.client_sockets.for_other_ports();
             *address = bind(*address, protocol, options, &mut listeners)?;
         }
+
         Ok((opened, listeners))
     }
 

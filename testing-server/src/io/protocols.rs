@@ -40,11 +40,11 @@ impl WireProtocol {
 pub(super) fn frames<'a>(
     engine: &mut Engine,
     conn: ConnId,
-    talk: &mut WireProtocol,
+    protocol: &mut WireProtocol,
     word: &mut Option<Word>,
     bytes: &'a [u8],
 ) -> &'a [u8] {
-    match talk {
+    match protocol {
         WireProtocol::Client { fresh, .. } => client_frames(engine, conn, fresh, word, bytes),
         WireProtocol::Election { greeting } => messages(engine, conn, greeting, bytes),
         WireProtocol::Quorum(reader) => packets(engine, conn, reader, bytes),

@@ -29,16 +29,19 @@ impl ReplyDelay {
         if self.by.is_zero() && self.waiting.is_empty() {
             return;
         }
+
         let now = Instant::now();
         if !output.is_empty() {
             // Data is never sent before earlier data.
             let last = self.waiting.back().map_or(now, |(due, _)| *due);
             self.waiting.push_back((last.max(now + self.by), std::mem::take(output)));
         }
-        let due = self.waiting.iter().take_while(|(due, _)| *due <= now).count();
-        for (_, bytes) in self.waiting.drain(..due) {
+
+        let due_count = self.waiting.iter().take_while(|(due_count, _)| *due_count <= now).count();
+        for (_, bytes) in self.waiting.drain(..due_count) {
             output.extend_from_slice(&bytes);
         }
+
         self.timer = None;
         if let Some((due, _)) = self.waiting.front() {
             let mut timer = Box::pin(sleep_until(*due));

@@ -80,7 +80,8 @@ impl Commands {
         };
         let Some(name) = name else { return status(StatusCode::NOT_FOUND).into() };
         let query = request.uri().query().unwrap_or_default();
-        let Some((command, primary)) = Command::find(name) else {
+
+        let Some((command, primary_name)) = Command::find(name) else {
             let error = format!("Unknown command: {name}");
             return json(StatusCode::OK, name, Map::new(), Some(&error)).into();
         };
@@ -88,16 +89,18 @@ impl Commands {
         if let Some(error) = refused {
             return json(StatusCode::OK, name, Map::new(), Some(error)).into();
         }
+
         if command == Command::Snapshot {
             let authorization = request.headers().get(AUTHORIZATION).map(HeaderValue::as_bytes);
             return match authorize(shared, peer, authorization) {
-                Ok(()) => self.snapshot(primary, query),
+                Ok(()) => self.snapshot(primary_name, query),
                 Err((code, why)) => json(code, name, Map::new(), Some(why)).into(),
             };
         }
+
         let facts = facts(shared, command, query);
         let values = shared.lock().command(command, &facts);
-        json(StatusCode::OK, primary, values, None).into()
+        json(StatusCode::OK, primary_name, values, None).into()
     }
 
     fn links(&self) -> String {
@@ -143,21 +146,25 @@ fn authorize(
     authorization: Option<&[u8]>,
 ) -> Result<(), (StatusCode, &'static str)> {
     const REFUSED: (StatusCode, &str) = (StatusCode::UNAUTHORIZED, "Not authenticated");
+
     let missing = (StatusCode::UNAUTHORIZED, "Auth info is missing for the command");
-    let said = str::from_utf8(authorization.ok_or(missing)?).map_err(|_| REFUSED)?;
-    let mut words = said.split(' ');
-    let (scheme, auth) = (words.next().unwrap_or_default(), words.next());
+    let header = str::from_utf8(authorization.ok_or(missing)?).map_err(|_| REFUSED)?;
+    let mut words = header.split(' ');
+    let scheme = words.next().unwrap_or_default();
+    let credentials = words.next();
     if words.next().is_some() {
         return Err(REFUSED);
     }
+
     let engine = shared.lock();
     let scheme = engine.core.replica.schemes.find(scheme).ok_or(REFUSED)?;
-    let identities = scheme.authenticate(peer.ip(), auth.map(str::as_bytes));
+    let identities = scheme.authenticate(peer.ip(), credentials.map(str::as_bytes));
     let identities = identities.filter(|proved| !proved.is_empty()).ok_or(REFUSED)?;
-    match engine.core.replica.may_administer(&identities) {
-        true => Ok(()),
-        false => Err((StatusCode::FORBIDDEN, "Not authorized")),
+
+    if !engine.core.replica.may_administer(&identities) {
+        return Err((StatusCode::FORBIDDEN, "Not authorized"));
     }
+    Ok(())
 }
 
 fn facts(shared: &Shared, command: Command, query: &str) -> ShellInfo {

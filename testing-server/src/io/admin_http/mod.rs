@@ -105,7 +105,8 @@ impl AdminHttp {
             }
             return;
         };
-        let idle = match &self.what {
+
+        let idle_timeout = match &self.what {
             Endpoint::Commands(commands) => commands.idle_timeout(),
             Endpoint::Metrics => METRICS_IDLE,
         };
@@ -119,9 +120,10 @@ impl AdminHttp {
                 })
             }
         });
+
         let mut http = http1::Builder::new();
-        let http = http.timer(TokioTimer::new()).header_read_timeout(idle);
-        let stream = TokioIo::new(WriteLimit::new(stream, idle));
+        let http = http.timer(TokioTimer::new()).header_read_timeout(idle_timeout);
+        let stream = TokioIo::new(WriteLimit::new(stream, idle_timeout));
         if let Err(error) = http.serve_connection(stream, service).await {
             tracing::debug!(
                 client = %peer,
@@ -151,7 +153,8 @@ impl Endpoint {
 fn metrics(shared: &Shared) -> String {
     let open_files = open_files();
     let metrics = shared.lock().with_outbox(|core, out| {
-        (core.replica.sent, core.replica.open_files) = (out.sent(), open_files);
+        core.replica.sent = out.sent();
+        core.replica.open_files = open_files;
         core.metrics()
     });
     // Clients need not wait for the text.
@@ -164,14 +167,17 @@ pub(crate) fn fuzz(bytes: &[u8]) {
     use crate::core::settings::Settings;
     let shared = Shared::new(Settings::fixed());
     let peer = SocketAddr::from(([127, 0, 0, 1], 7));
+
     let mut parts = bytes.splitn(2, |byte| *byte == b'\n');
-    let (uri, header) = (parts.next().unwrap_or_default(), parts.next());
+    let uri = parts.next().unwrap_or_default();
+    let header = parts.next();
     let mut request = Request::builder().uri(uri);
     if let Some(header) = header {
         request = request.header(hyper::header::AUTHORIZATION, header);
     }
     // hyper itself refuses such requests.
     let Ok(request) = request.body(()) else { return };
+
     for http in [AdminHttp::commands(&AdminPort::new(peer)), AdminHttp::metrics()] {
         if let Reply::Ready(answer) = http.what.answer(&shared, peer, &request) {
             assert!(!answer.status().is_server_error(), "{:?}", answer.status());

@@ -36,7 +36,10 @@ impl SnapshotRequest {
     pub(super) async fn answer(&self, shared: &Shared) -> Answer {
         let snapshot = InProgress::begin(shared);
         let SnapshotId { zxid, digest, .. } = snapshot.id;
-        let (mut bytes, mut piece, mut len) = (Vec::new(), Vec::new(), 0);
+
+        let mut bytes = Vec::new();
+        let mut piece = Vec::new();
+        let mut len = 0;
         let mut seal = Seal::new();
         let mut has_more = true;
         while has_more {
@@ -46,6 +49,7 @@ impl SnapshotRequest {
                 return json(StatusCode::SERVICE_UNAVAILABLE, self.name, Map::new(), Some(why));
             };
             has_more = more;
+
             seal.note(&piece);
             if !has_more {
                 piece.append(&mut seal.tail(digest, zxid));
@@ -54,8 +58,11 @@ impl SnapshotRequest {
             if self.is_sent {
                 bytes.extend_from_slice(&piece);
             }
+
+            // The server handles its clients between two pieces.
             yield_now().await;
         }
+
         let mut answer = match self.is_sent {
             true => of_type(BINARY_TYPE, bytes),
             false => json(StatusCode::OK, self.name, Map::new(), None),

@@ -247,23 +247,26 @@ fn point_to(
     let client = config.client_address(file.me);
     let restriction = properties::last_value(&text, CLIENT_ADDRESS);
     let restriction = restriction.filter(|host| !is_any_address(host));
+
     let mut text = properties::without(&text, |key| {
         let moved = ["server.", "group", "weight", POINTER, "peerType"];
         moved.iter().any(|moved| key.starts_with(moved))
             || (client.is_some() && [CLIENT_PORT, CLIENT_ADDRESS].contains(&key))
     });
-    if let Some((line, port)) = client
-        && let Some(set) = restriction
+    if let Some((member_host, port)) = client
+        && let Some(restriction) = restriction
     {
         properties::push(&mut text, CLIENT_PORT, &port.to_string());
-        properties::push(&mut text, CLIENT_ADDRESS, client_host(line, Some(&set)));
+        properties::push(&mut text, CLIENT_ADDRESS, client_host(member_host, Some(&restriction)));
     }
+
     let dynamic = std::path::absolute(dynamic).map_err(|error| at(dynamic, &error))?;
     let dynamic = dynamic
         .to_str()
         .ok_or_else(|| unusable(&dynamic, "the path of this file is not valid UTF-8"))?;
     let dynamic = if cfg!(windows) { dynamic.replace('\\', "/") } else { dynamic.to_owned() };
     properties::push(&mut text, POINTER, &dynamic);
+
     let bytes = encode_bytes(&text).map_err(|error| unusable(&file.path, error))?;
     write_whole(storage, options, &file.path, &bytes)
 }

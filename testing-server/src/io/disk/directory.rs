@@ -187,24 +187,28 @@ fn is_complete(storage: &impl Storage, named: &DataFileName) -> bool {
         }
         Compression::Gzip => {
             let bytes = storage.read(&named.path).unwrap_or_default();
-            let mut tail = Vec::new();
-            let mut from = unpacked(&bytes);
-            let mut piece = vec![0; 64 * 1024];
-            loop {
-                match from.read(&mut piece) {
-                    Ok(0) => {
-                        return bytes.starts_with(&GZIP_MAGIC) && Snapshot::has_end_mark(&tail);
-                    }
-                    Ok(len) => {
-                        tail.extend_from_slice(&piece[..len]);
-                        tail.drain(..tail.len().saturating_sub(10));
-                    }
-                    Err(_) => return false,
-                }
-            }
+            is_complete_gzip(&bytes)
         }
         // This server cannot read such a snapshot, so it cannot start from it.
         Compression::Snappy => false,
+    }
+}
+
+/// Returns whether a snapshot can be decompressed, and has its end mark. Only the last decompressed
+/// bytes stay in memory.
+fn is_complete_gzip(bytes: &[u8]) -> bool {
+    let mut tail = Vec::new();
+    let mut decoder = unpacked(bytes);
+    let mut piece = vec![0; 64 * 1024];
+    loop {
+        match decoder.read(&mut piece) {
+            Ok(0) => return bytes.starts_with(&GZIP_MAGIC) && Snapshot::has_end_mark(&tail),
+            Ok(len) => {
+                tail.extend_from_slice(&piece[..len]);
+                tail.drain(..tail.len().saturating_sub(10));
+            }
+            Err(_) => return false,
+        }
     }
 }
 

@@ -2,7 +2,7 @@
 //! and replacing it with that of another server.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use znode::proto::Zxid;
 
@@ -43,6 +43,7 @@ pub(crate) fn epochs(
         };
         epoch_of(&bytes).map_err(|why| unusable(&path, format_args!("{why}; {REPLACE_DATA}")))
     };
+
     let epochs =
         Epochs { accepted: read(EpochKind::Accepted)?, current: read(EpochKind::Current)? };
     if epochs.accepted < epochs.current {
@@ -54,6 +55,8 @@ pub(crate) fn epochs(
         );
         return Err(unusable(&path, why));
     }
+
+    // The accepted epoch is stored first, so that a crash cannot leave it behind the current one.
     let raised = epochs.with_log(last);
     if raised.accepted > epochs.accepted {
         save_epoch(storage, options, EpochKind::Accepted, raised.accepted)?;
@@ -95,7 +98,7 @@ pub(super) fn save_epoch(
 pub(super) fn write_whole(
     storage: &impl Storage,
     options: &DiskOptions,
-    path: &std::path::Path,
+    path: &Path,
     bytes: &[u8],
 ) -> io::Result<()> {
     let mut temporary = path.as_os_str().to_owned();
@@ -137,40 +140,43 @@ pub(super) fn truncate(
     if !snapshots.is_empty() && snapshots.iter().all(|snapshot| holds_more(snapshot.zxid)) {
         return Ok(false);
     }
+
     for snapshot in snapshots.iter().rev().filter(|snapshot| holds_more(snapshot.zxid)) {
         storage.remove(&snapshot.path).map_err(|error| at(&snapshot.path, &error))?;
     }
+
     for log in files(storage, &options.log_dir, Kind::Log)?.iter().rev() {
-        if log.zxid > zxid {
-            storage.remove(&log.path).map_err(|error| at(&log.path, &error))?;
-            continue;
+        if log.zxid <= zxid {
+            // A log is named after its first transaction, so the older logs need no change.
+            truncate_log(storage, &log.path, zxid)?;
+            break;
         }
-        let mut bytes = storage.read(&log.path).map_err(|error| at(&log.path, &error))?;
-        let mut reader = LogReader::new(&bytes).map_err(|damage| unusable(&log.path, damage))?;
-        let mut kept = reader.offset();
-        let mut is_cut = false;
-        while let Next::Entry(entry) =
-            reader.next().map_err(|damage| unusable(&log.path, damage))?
-        {
-            let read = Logged::read(entry).map_err(|error| {
-                unusable(&log.path, format_args!("cannot decode a transaction: {error}"))
-            })?;
-            if read.header.zxid > zxid {
-                is_cut = true;
-                break;
-            }
-            kept = reader.offset();
-        }
-        if is_cut {
-            bytes.truncate(kept);
-            rewrite_log(storage, &log.path, bytes)?;
-        }
-        break;
+        storage.remove(&log.path).map_err(|error| at(&log.path, &error))?;
     }
+
     for dir in [&options.data_dir, &options.log_dir] {
         sync_folder(storage, &folder(dir))?;
     }
     Ok(true)
+}
+
+/// Removes all transactions after `zxid` from one log. If it has none, the file is not written.
+fn truncate_log(storage: &impl Storage, path: &Path, zxid: Zxid) -> io::Result<()> {
+    let mut bytes = storage.read(path).map_err(|error| at(path, &error))?;
+    let mut reader = LogReader::new(&bytes).map_err(|damage| unusable(path, damage))?;
+
+    let mut kept_len = reader.offset();
+    while let Next::Entry(entry) = reader.next().map_err(|damage| unusable(path, damage))? {
+        let logged = Logged::read(entry).map_err(|error| {
+            unusable(path, format_args!("cannot decode a transaction: {error}"))
+        })?;
+        if logged.header.zxid > zxid {
+            bytes.truncate(kept_len);
+            return rewrite_log(storage, path, bytes);
+        }
+        kept_len = reader.offset();
+    }
+    Ok(())
 }
 
 /// Replaces all data with the snapshot of another server. The old files are deleted only when the

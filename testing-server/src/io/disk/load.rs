@@ -85,20 +85,26 @@ fn load_files(
     let snapshots = files(storage, &options.data_dir, Kind::Snapshot)?;
     let logs = files(storage, &options.log_dir, Kind::Log)?;
     check_places(storage, options)?;
+
     let (replica, is_trusted) = match newest(storage, settings, &snapshots)? {
         Some(replica) => (replica, true),
         None => empty(storage, options, settings, &logs)?,
     };
     // This must come last. After a crash before this point, the server must still count as new.
     forget_initial(storage, options)?;
+
     let committed_log =
         CommittedLog::new(replica.last_processed, settings.rules.committed_log_count_max());
     let mut loaded = Loaded { replica, is_trusted, replayed: 0, committed_log, after_gap: None };
+
+    // The replay begins with the log that can contain the first transaction after the snapshot.
     let next = Zxid(loaded.replica.last_processed.0 + 1);
     let first = logs.iter().rposition(|log| log.zxid <= next).unwrap_or(0);
     for (i, log) in logs.iter().enumerate().skip(first) {
-        loaded.replay(storage, &log.path, i + 1 == logs.len())?;
+        let is_last = i + 1 == logs.len();
+        loaded.replay(storage, &log.path, is_last)?;
     }
+
     // The names of these files may not be synced yet.
     for dir in [&options.data_dir, &options.log_dir] {
         sync_folder(storage, &folder(dir))?;
@@ -108,7 +114,7 @@ fn load_files(
 }
 
 impl Loaded {
-    /// Logs the result.
+    /// Logs each reason to doubt the loaded data, and then what was loaded.
     fn log_result(&mut self, options: &DiskOptions) {
         let replica = &mut self.replica;
         if let Some(zxid) = replica.digests.awaited() {
@@ -137,6 +143,7 @@ impl Loaded {
                  get the leader's data"
             );
         }
+
         if self.replica.last_processed == Zxid::ZERO {
             tracing::info!(path = %options.data_dir.display(), "starting without stored data");
             return;
@@ -174,7 +181,7 @@ fn newest(
     settings: &Settings,
     snapshots: &[DataFileName],
 ) -> io::Result<Option<Replica>> {
-    let mut last_error = None;
+    let mut first_error = None;
     for DataFileName { zxid, compression, path } in snapshots.iter().rev().take(SNAPSHOTS_TRIED_MAX)
     {
         let replica = snapshot_file::read(storage, path, *compression)?.and_then(|bytes| {
@@ -187,12 +194,13 @@ fn newest(
             }
             Replica::from_snapshot(settings.clone(), &snapshot, *zxid)
         });
+
         match replica {
             Ok(replica) => return Ok(Some(replica)),
             Err(why) => {
                 let error = unusable(path, &why);
                 tracing::warn!(%error, "cannot read a snapshot; trying the previous snapshot");
-                last_error.get_or_insert_with(|| match compression {
+                first_error.get_or_insert_with(|| match compression {
                     // This error already says what to do.
                     Compression::Snappy => error,
                     Compression::None | Compression::Gzip => {
@@ -202,7 +210,7 @@ fn newest(
             }
         }
     }
-    last_error.map_or(Ok(None), Err)
+    first_error.map_or(Ok(None), Err)
 }
 
 /// Returns the error for a file whose damage prevents the start.
@@ -218,7 +226,7 @@ fn empty(
     settings: &Settings,
     logs: &[DataFileName],
 ) -> io::Result<(Replica, bool)> {
-    let mut has_logs = false;
+    let mut has_transactions = false;
     for DataFileName { path, .. } in logs {
         let bytes = storage.read(path).map_err(|error| at(path, &error))?;
         let mut reader = LogReader::new(&bytes).map_err(|damage| damaged(path, damage))?;
@@ -228,12 +236,15 @@ fn empty(
                        missing files, or set snapshot.trust.empty=true to start without a snapshot";
             return Err(unusable(path, why));
         }
-        has_logs |= matches!(found, Next::Entry(_));
+        has_transactions |= matches!(found, Next::Entry(_));
     }
+
     let mut replica = Replica::new(settings.clone());
-    if !has_logs && !options.trust_missing && !is_initial(storage, options)? {
+    if !has_transactions && !options.trust_missing && !is_initial(storage, options)? {
         return Ok((replica, false));
     }
+
+    // An empty snapshot is stored, because a start refuses transactions without a snapshot.
     let id = replica.begin_snapshot();
     let mut file = SnapshotFile::create(storage, options, id.zxid)?;
     let mut bytes = Vec::new();
@@ -248,15 +259,16 @@ impl Loaded {
     fn replay(&mut self, storage: &impl Storage, path: &Path, is_last: bool) -> io::Result<()> {
         let mut bytes = storage.read(path).map_err(|error| at(path, &error))?;
         let mut reader = LogReader::new(&bytes).map_err(|damage| damaged(path, damage))?;
-        let mut before = None;
+
+        let mut previous = None;
         let torn = loop {
             let offset = reader.offset();
             match reader.next().map_err(|damage| damaged(path, damage))? {
                 Next::Entry(entry) => {
                     let zxid = self
-                        .replay_entry(entry, before.is_none(), before)
+                        .replay_entry(entry, previous)
                         .map_err(|why| damaged(path, format_args!("at offset {offset}: {why}")))?;
-                    before = Some(zxid);
+                    previous = Some(zxid);
                 }
                 Next::End => break None,
                 Next::Torn(damage) => break Some(damage),
@@ -266,6 +278,7 @@ impl Loaded {
             // If transactions are missing before the next log, replaying that log fails.
             return Ok(());
         }
+
         if let Some(damage) = &torn {
             tracing::warn!(
                 path = %path.display(),
@@ -273,10 +286,15 @@ impl Loaded {
                 "removing the last, unfinished write from the transaction log"
             );
         }
-        let (end, is_synced) = (reader.offset(), reader.is_synced());
-        match before {
+
+        let end = reader.offset();
+        let is_synced = reader.is_synced();
+        match previous {
+            // The log has no transaction.
             None => storage.remove(path).map_err(|error| at(path, &error)),
             Some(_) if torn.is_none() && is_synced => Ok(()),
+            // The log is written again, so that all transactions which this server has applied are
+            // synced.
             Some(_) => {
                 bytes.truncate(end);
                 rewrite_log(storage, path, bytes)
@@ -284,32 +302,32 @@ impl Loaded {
         }
     }
 
-    fn replay_entry(
-        &mut self,
-        entry: &[u8],
-        is_first: bool,
-        before: Option<Zxid>,
-    ) -> Result<Zxid, String> {
+    /// Applies a transaction, and returns its zxid. `previous` is the one before it in the same log.
+    fn replay_entry(&mut self, entry: &[u8], previous: Option<Zxid>) -> Result<Zxid, String> {
         let logged = Logged::read(entry);
         let logged = logged.map_err(|error| format!("cannot decode a transaction: {error}"))?;
-        let (zxid, last) = (logged.header.zxid, self.replica.last_processed);
+        let zxid = logged.header.zxid;
+        let last = self.replica.last_processed;
+
         // Apache's server logs a request that it cannot decode as an error with the zxid of the
         // last transaction.
-        if before == Some(zxid) && matches!(logged.body, Body::Error(_)) {
+        if previous == Some(zxid) && matches!(logged.body, Body::Error(_)) {
             return Ok(zxid);
         }
-        if let Some(before) = before.filter(|before| *before >= zxid) {
+        if let Some(previous) = previous.filter(|previous| *previous >= zxid) {
             return Err(format!(
-                "transaction {zxid} follows {before}: the log repeats or reorders transactions"
+                "transaction {zxid} follows {previous}: the log repeats or reorders transactions"
             ));
         }
+
+        // The data already contains this transaction.
         if zxid <= last {
             return Ok(zxid);
         }
         // A zxid with the counter zero belongs to a failed request before the first transaction.
         if zxid.counter() > 0 && !can_follow(zxid, last) {
             // Here, the end of the previous log or a whole log is missing.
-            if is_first && zxid.epoch() == last.epoch() {
+            if previous.is_none() && zxid.epoch() == last.epoch() {
                 return Err(format!("the transactions between {last} and {zxid} are missing"));
             }
             // A server can have received its data with a gap from a leader with Apache ZooKeeper
@@ -318,6 +336,7 @@ impl Loaded {
             self.after_gap = Some(zxid);
             self.committed_log.restart(Zxid(zxid.0 - 1));
         }
+
         self.replica.replay(&logged);
         self.replayed += 1;
         self.committed_log.push(Entry { zxid, bytes: Bytes::copy_from_slice(entry) });

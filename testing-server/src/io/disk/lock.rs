@@ -64,7 +64,8 @@ impl DirectoryLock {
         let mut files = vec![lock(data_dir)?];
         if log_dir != data_dir {
             if is_same_folder(data_dir, log_dir) {
-                let (data, log) = (data_dir.display(), log_dir.display());
+                let data = data_dir.display();
+                let log = log_dir.display();
                 let why = "is the same directory; use another one, or remove the line dataLogDir";
                 let why = format!("dataLogDir={log}: dataDir={data} {why}");
                 return Err(io::Error::new(io::ErrorKind::InvalidInput, why));

@@ -247,15 +247,18 @@ impl Queue {
     /// Waits until there is something to write, or until `due`.
     #[expect(clippy::disallowed_methods, reason = "the disk must not depend on a paused clock")]
     fn take(&self, due: Option<Instant>) -> Work {
-        let idle = |waiting: &mut Waiting| waiting.is_empty() && !waiting.closing;
+        let is_idle = |waiting: &mut Waiting| waiting.is_empty() && !waiting.closing;
         let mut waiting = match due {
-            None => self.bell.wait_while(self.lock(), idle).unwrap_or_else(PoisonError::into_inner),
+            None => {
+                self.bell.wait_while(self.lock(), is_idle).unwrap_or_else(PoisonError::into_inner)
+            }
             Some(due) => {
-                let left = due.saturating_duration_since(Instant::now());
-                let woken = self.bell.wait_timeout_while(self.lock(), left, idle);
+                let timeout = due.saturating_duration_since(Instant::now());
+                let woken = self.bell.wait_timeout_while(self.lock(), timeout, is_idle);
                 woken.unwrap_or_else(PoisonError::into_inner).0
             }
         };
+
         if waiting.abandoned {
             return Work::Die;
         }
@@ -282,10 +285,9 @@ impl Disk {
     ) -> io::Result<Self> {
         let queue = Arc::new(Queue::default());
         let (report_ended, ended) = oneshot::channel();
-        let (snapshot_due, size_due) = (
-            due(u64::from(options.snap_count), seed),
-            options.snap_size.map(|size| due(size, seed)),
-        );
+        let snapshot_due = due(u64::from(options.snap_count), seed);
+        let size_due = options.snap_size.map(|size| due(size, seed));
+
         let dirs = [options.data_dir.clone(), options.log_dir.clone()];
         let writer = Writer::new(options, Arc::clone(&queue), shared);
         let thread = std::thread::Builder::new().name("znode-disk".to_owned()).spawn(move || {
@@ -297,6 +299,7 @@ impl Disk {
         let thread = thread.map_err(|error| {
             io::Error::new(error.kind(), format!("cannot start a thread for the disk: {error}"))
         })?;
+
         Ok(Self {
             queue,
             needs_wake: false,
@@ -332,7 +335,8 @@ impl Disk {
             Output::SaveEpoch { kind, epoch } => Order::Epoch(*kind, *epoch),
             Output::SaveConfig { kind, config } => Order::Config(*kind, config.clone()),
             Output::SaveSnapshot { zxid, range } => {
-                (self.since_snapshot, self.size) = (0, 0);
+                self.since_snapshot = 0;
+                self.size = 0;
                 Order::Replace(*zxid, outbox.bytes(range).to_vec())
             }
             Output::Truncate { zxid } => Order::Truncate(*zxid),
@@ -347,6 +351,7 @@ impl Disk {
             | Output::MoveClients { .. }
             | Output::Halt { .. } => return,
         };
+
         self.queue.lock().orders.push_back(order);
         self.needs_wake = true;
     }
@@ -373,7 +378,8 @@ impl Disk {
 
     /// Adds a snapshot to the queue. A new log starts after it.
     pub(super) fn save_snapshot(&mut self, id: SnapshotId) {
-        (self.since_snapshot, self.size) = (0, 0);
+        self.since_snapshot = 0;
+        self.size = 0;
         self.queue.snapshot_busy.store(true, Ordering::Release);
         self.queue.lock().snapshot = Some(id);
         self.needs_wake = true;

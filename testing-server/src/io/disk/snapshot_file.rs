@@ -41,6 +41,7 @@ impl<S: Storage> SnapshotFile<S> {
             }
             _ => (plain.clone(), None),
         };
+
         let temporary = plain.with_extension(format!("{:x}.tmp", zxid.0));
         let file = storage.create(&temporary).map_err(|error| at(&temporary, &error))?;
         Ok(Self {

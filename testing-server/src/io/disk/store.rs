@@ -49,7 +49,8 @@ impl Batch {
             let (taken, left) = rest.split_at(fits);
             let (last, end) = taken.last()?;
             let bytes = &self.bytes[start..*end];
-            (rest, start) = (left, *end);
+            rest = left;
+            start = *end;
             Some((*first, *last, bytes))
         })
     }

@@ -70,6 +70,7 @@ impl Writer {
                 Work::End => return self.store.roll(),
                 Work::Die => return Ok(()),
             };
+
             if let Some(id) = batch.snapshot.take() {
                 self.store.roll()?;
                 self.save_snapshot(id)?;
@@ -108,20 +109,24 @@ impl Writer {
                 let Store { storage, options, .. } = &self.store;
                 history::replace(storage, options, zxid, &snapshot)
             }
-            Order::Reload(zxid) => {
-                let is_cut = self.truncate(zxid)?;
-                let Some(shared) = self.shared.upgrade() else { return Ok(()) };
-                if !is_cut {
-                    shared.reloaded(None);
-                    return Ok(());
-                }
-                let settings = shared.lock().core.replica.settings.clone();
-                let Store { storage, options, .. } = &self.store;
-                let loaded = load(storage, options, &settings)?;
-                shared.reloaded(loaded.is_trusted.then_some(loaded.replica));
-                Ok(())
-            }
+            Order::Reload(zxid) => self.reload(zxid),
         }
+    }
+
+    /// Truncates the history after `zxid`, and gives the server the data that the files then have.
+    fn reload(&mut self, zxid: Zxid) -> io::Result<()> {
+        let is_truncated = self.truncate(zxid)?;
+        let Some(shared) = self.shared.upgrade() else { return Ok(()) };
+        if !is_truncated {
+            shared.reloaded(None);
+            return Ok(());
+        }
+
+        let settings = shared.lock().core.replica.settings.clone();
+        let Store { storage, options, .. } = &self.store;
+        let loaded = load(storage, options, &settings)?;
+        shared.reloaded(loaded.is_trusted.then_some(loaded.replica));
+        Ok(())
     }
 
     fn truncate(&mut self, zxid: Zxid) -> io::Result<bool> {
@@ -162,7 +167,8 @@ impl Writer {
         if self.purge.as_ref().is_some_and(|purge| !purge.is_finished()) {
             return;
         }
-        let (storage, options) = (self.store.storage.clone(), self.store.options.clone());
+        let storage = self.store.storage.clone();
+        let options = self.store.options.clone();
         let delete = move || log_purge(purge(&storage, &options));
         match std::thread::Builder::new().name("znode-purge".to_owned()).spawn(delete) {
             Ok(thread) => self.purge = Some(thread),
@@ -189,7 +195,9 @@ impl Writer {
     /// Writes a snapshot in a separate thread, so that transactions can be logged meanwhile.
     fn save_snapshot(&mut self, id: SnapshotId) -> io::Result<()> {
         self.join_snapshot();
-        let (options, shared) = (self.store.options.clone(), Weak::clone(&self.shared));
+
+        let options = self.store.options.clone();
+        let shared = Weak::clone(&self.shared);
         let storage = self.store.storage.clone();
         let queue = Arc::clone(&self.queue);
         let save = move || {
@@ -199,6 +207,7 @@ impl Writer {
                 shared.disk_failed(error);
             }
         };
+
         let thread = std::thread::Builder::new().name("znode-snapshot".to_owned()).spawn(save)?;
         self.snapshot = Some(thread);
         Ok(())
@@ -215,26 +224,31 @@ fn save(
     let started = now();
     let mut file = SnapshotFile::create(storage, options, id.zxid)?;
     let mut piece = Vec::new();
+
     loop {
         piece.clear();
-        let began = now();
+        let piece_started = now();
         // Stop if the server was dropped, or has restarted and discarded the snapshot.
         let Some(shared) = shared.upgrade() else { return Ok(()) };
-        let more = shared.lock().core.replica.snapshot_piece(id, PIECE_LEN, &mut piece);
+        let has_more = shared.lock().core.replica.snapshot_piece(id, PIECE_LEN, &mut piece);
         drop(shared);
-        let Some(more) = more else { return Ok(()) };
+        let Some(has_more) = has_more else { return Ok(()) };
+
         file.put(&piece)?;
-        if !more {
+        if !has_more {
             break;
         }
-        pause(began.elapsed());
+        pause(piece_started.elapsed());
     }
+
     let len = file.finish(id)?;
     let took = started.elapsed();
     tracing::info!(zxid = %id.zxid, bytes = len, ?took, "snapshot written");
     if let Some(shared) = shared.upgrade() {
         shared.lock().core.replica.stats.snapshots.note_time(took);
     }
+
+    // Without a schedule for it, old files are deleted after each snapshot.
     if options.purge_interval.is_none() {
         log_purge(purge(storage, options));
     }

@@ -37,6 +37,7 @@ impl Shared {
         if engine.failure.is_some() {
             return;
         }
+
         if let Some(SyncTime { took, is_slow }) = sync {
             engine.core.replica.stats.synced(took, is_slow);
         }
@@ -45,6 +46,7 @@ impl Shared {
             let _context = runtime.enter();
             engine.read_clock();
         }
+
         engine.input(Input::Persisted(zxid));
         if let Some(zxid) = engine.core.replica.digests.take_mismatch() {
             tracing::error!(
@@ -54,6 +56,7 @@ impl Shared {
                  start it again to get the leader's data"
             );
         }
+
         self.settle(&mut engine, None);
     }
 

@@ -173,6 +173,7 @@ impl Shared {
         engine.drain(own);
         engine.save_snapshot();
         engine.check_session_sizes();
+
         if engine.failure.is_some() {
             self.must_stop.notify_one();
             self.has_failed.notify_waiters();
@@ -185,6 +186,8 @@ impl Shared {
         if engine.new_client_address.is_some() {
             self.client_address_changed.notify_one();
         }
+
+        // The timer must be set again if it would fire too late.
         let deadline = engine.core.next_deadline();
         if deadline < engine.armed {
             engine.armed = deadline;
@@ -376,7 +379,11 @@ impl Engine {
     }
 
     fn drain(&mut self, mut own: Option<(ConnId, &mut Vec<u8>)>) {
-        let (mut behind, mut reload, mut halted) = (Vec::new(), false, None);
+        // These are handled after the loop, during which the outbox is borrowed.
+        let mut overflowed = Vec::new();
+        let mut must_reload = false;
+        let mut halt_reason = None;
+
         for output in self.outbox.outputs() {
             match output {
                 Output::Send { conn, range } => {
@@ -384,9 +391,10 @@ impl Engine {
                     match &mut own {
                         Some((own, buffer)) if own == conn => buffer.extend_from_slice(bytes),
                         _ => {
-                            let buffer = self.buffers.get(*conn);
-                            if buffer.is_some_and(|buffer| !buffer.push(bytes)) {
-                                behind.push(*conn);
+                            if let Some(buffer) = self.buffers.get(*conn)
+                                && !buffer.push(bytes)
+                            {
+                                overflowed.push(*conn);
                             }
                         }
                     }
@@ -406,15 +414,15 @@ impl Engine {
                     }
                 }
                 Output::Dial { kind, to, addresses } => {
-                    let (kind, to, addresses) = (*kind, *to, addresses.clone());
-                    self.send_to_peers(Command::Dial { kind, to, addresses });
+                    let addresses = addresses.clone();
+                    self.send_to_peers(Command::Dial { kind: *kind, to: *to, addresses });
                 }
                 Output::Listen { open } => self.send_to_peers(Command::Listen(*open)),
                 Output::Move { addresses } => self.send_to_peers(Command::Move(addresses.clone())),
                 Output::MoveClients { host, port } => {
                     self.new_client_address = Some((host.clone(), *port));
                 }
-                Output::Halt { why } => halted = Some(why.clone()),
+                Output::Halt { why } => halt_reason = Some(why.clone()),
                 Output::Append { .. }
                 | Output::SaveEpoch { .. }
                 | Output::SaveConfig { .. }
@@ -423,23 +431,25 @@ impl Engine {
                 | Output::Reload { .. } => match &mut self.disk {
                     Some(disk) => disk.order(output, &self.outbox),
                     // A server without files cannot reload its data.
-                    None => reload |= matches!(output, Output::Reload { .. }),
+                    None => must_reload |= matches!(output, Output::Reload { .. }),
                 },
             }
         }
         self.outbox.clear();
-        if reload {
+
+        if must_reload {
             self.core.reloaded(self.now, None, &mut self.outbox);
             self.drain(None);
         }
-        if let Some(why) = halted {
+        if let Some(why) = halt_reason {
             tracing::error!(reason = why, "unrecoverable error; stopping the server");
             self.failure.get_or_insert_with(|| Arc::new(io::Error::other(why)));
         }
         if let Some(disk) = &mut self.disk {
             disk.wake_writer();
         }
-        for conn in behind {
+
+        for conn in overflowed {
             self.core.replica.log_refused_client(self.now, conn, Refusal::UNREAD_REPLIES);
             self.cut(conn);
         }

@@ -144,8 +144,11 @@ impl Task {
     }
 
     async fn over_tcp(mut self, mut peers: TcpPeers, mut commands: UnboundedReceiver<Command>) {
-        let (mut dials, mut arrivals) = (JoinSet::new(), Arrivals::new());
-        let (mut listeners, names) = (peers.listeners(), KnownAddresses::default());
+        let mut dials = JoinSet::new();
+        let mut arrivals = Arrivals::new();
+        let mut listeners = peers.listeners();
+        let known_addresses = KnownAddresses::default();
+
         loop {
             tokio::select! {
                 biased;
@@ -158,7 +161,7 @@ impl Task {
                     }
                     Some(Command::Dial { kind, to, addresses }) => {
                         let shared = Arc::clone(&self.shared);
-                        let dial = peers.dial(addresses, names.clone(), shared);
+                        let dial = peers.dial(addresses, known_addresses.clone(), shared);
                         dials.spawn(async move { (kind, to, dial.await) });
                     }
                 },
@@ -174,7 +177,7 @@ impl Task {
                 // This comes last, so that new connections do not delay known ones.
                 (kind, stream, address) = listeners.accept(&self.shared, self.descriptors) => {
                     let shared = Arc::clone(&self.shared);
-                    let arrival = peers.clone().accepted(stream, names.clone(), shared);
+                    let arrival = peers.clone().accepted(stream, known_addresses.clone(), shared);
                     let cancelled = arrivals.add(address, async move { (kind, arrival.await) });
                     if let Some(address) = cancelled {
                         self.shared.log_cancelled_handshake(address);

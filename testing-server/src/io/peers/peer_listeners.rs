@@ -136,6 +136,7 @@ impl PeerListeners {
                 Poll::Pending
             })
             .await;
+
             match accepted {
                 Ok((stream, address)) => {
                     match descriptors.exceeded(&stream, Caller::Server, shared) {
@@ -203,7 +204,8 @@ impl PeerListener {
                     self.state = ListenerState::Open(socket);
                 }
                 Err(error) => {
-                    let (host, port) = (self.place.host.host(), self.place.host.port());
+                    let host = self.place.host.host();
+                    let port = self.place.host.port();
                     let error = listen_error(&error);
                     tracing::error!(
                         %host,

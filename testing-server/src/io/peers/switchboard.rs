@@ -235,14 +235,17 @@ impl Plug {
     /// Opens a connection to another server. Returns `None` if that server does not accept it.
     pub(super) fn dial(&self, kind: LinkKind, to: Sid) -> Option<Wire> {
         let mut board = self.switchboard.lock();
-        let (there, back) = (board.valve(self.sid, to), board.valve(to, self.sid));
+        let outgoing = board.valve(self.sid, to);
+        let incoming = board.valve(to, self.sid);
         let is_cut = board.is_cut(self.sid, to);
         let jack = board.servers.get(&to)?;
         if is_cut || (kind == LinkKind::Quorum && !jack.is_listening) {
             return None;
         }
+
         let (ours, theirs) = duplex(PIPE_LEN);
-        let (ours, theirs) = (Wire::new(ours, back), Wire::new(theirs, there));
+        let ours = Wire::new(ours, incoming);
+        let theirs = Wire::new(theirs, outgoing);
         #[cfg(feature = "simulation")]
         let (ours, theirs) = match &board.recorder {
             Some(recorder) if !jack.incoming.is_closed() => {
@@ -252,6 +255,7 @@ impl Plug {
             }
             _ => (ours, theirs),
         };
+
         jack.incoming.send(Incoming { kind, wire: theirs }).ok()?;
         Some(ours)
     }
@@ -321,6 +325,34 @@ impl Wire {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        self.receive_late(latency, context)?;
+
+        loop {
+            let Some((due, bytes)) = self.late.front_mut() else { return Poll::Pending };
+            if *due <= Instant::now() {
+                let len = bytes.len().min(buffer.remaining());
+                buffer.put_slice(&bytes[..len]);
+                bytes.drain(..len);
+
+                // The empty piece that ends the stream stays, so that each later read finds it.
+                let is_consumed = bytes.is_empty();
+                let is_end = self.has_ended && self.late.len() == 1 && len == 0;
+                if is_consumed && !is_end {
+                    self.late.pop_front();
+                }
+                return Poll::Ready(Ok(()));
+            }
+
+            let due = *due;
+            let arrival = self.arrival.get_or_insert_with(|| Box::pin(sleep_until(due)));
+            arrival.as_mut().reset(due);
+            std::task::ready!(arrival.as_mut().poll(context));
+        }
+    }
+
+    /// Queues the data that is in the pipe, each piece with its time of arrival.
+    #[expect(clippy::disallowed_methods, reason = "a link that takes time needs a clock")]
+    fn receive_late(&mut self, latency: Duration, context: &mut Context<'_>) -> io::Result<()> {
         self.piece.resize(PIECE_LEN, 0);
         while !self.has_ended {
             let mut read = ReadBuf::new(&mut self.piece);
@@ -330,6 +362,7 @@ impl Wire {
             }
             let bytes = read.filled().to_vec();
             self.has_ended = bytes.is_empty();
+
             let mut valve = self.incoming.lock();
             let mut due = Instant::now() + latency;
             if let Some(random) = &mut valve.jitter
@@ -340,22 +373,8 @@ impl Wire {
             self.late.push_back((due, bytes));
             valve.delayed_until = valve.delayed_until.max(Some(due));
         }
-        loop {
-            let Some((due, bytes)) = self.late.front_mut() else { return Poll::Pending };
-            if *due <= Instant::now() {
-                let len = bytes.len().min(buffer.remaining());
-                buffer.put_slice(&bytes[..len]);
-                bytes.drain(..len);
-                if bytes.is_empty() && !(self.has_ended && self.late.len() == 1 && len == 0) {
-                    self.late.pop_front();
-                }
-                return Poll::Ready(Ok(()));
-            }
-            let due = *due;
-            let arrival = self.arrival.get_or_insert_with(|| Box::pin(sleep_until(due)));
-            arrival.as_mut().reset(due);
-            std::task::ready!(arrival.as_mut().poll(context));
-        }
+
+        Ok(())
     }
 }
 
@@ -387,7 +406,9 @@ impl AsyncWrite for Wire {
         #[cfg(feature = "simulation")]
         if self.recorder.is_some() {
             let written = Pin::new(&mut self.pipe).poll_write(context, bytes);
-            if let (Some((recorder, end)), Poll::Ready(Ok(len))) = (&self.recorder, &written) {
+            if let Some((recorder, end)) = &self.recorder
+                && let Poll::Ready(Ok(len)) = &written
+            {
                 recorder.sent(*end, &bytes[..*len]);
             }
             return written;

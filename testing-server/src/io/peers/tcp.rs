@@ -66,6 +66,7 @@ impl TcpPeers {
                 if let Some(error) = &found.outdated {
                     log_problem(&shared, &host, port, error, OUTDATED);
                 }
+
                 for mut address in found.addresses {
                     address.set_port(port);
                     match connect(address, peers.dial_timeout).await {

@@ -52,9 +52,12 @@ impl TlsAcceptor {
             first = first_byte(&stream) => first,
         };
         let Some(first) = first else { return shared.lost(conn) };
+
+        // On a port for both kinds of client, the first byte shows whether this one uses TLS.
         if self.plain_too && first != TLS_RECORD {
             return Connection::new(shared, conn, peer, stream).await;
         }
+
         shared.run([Input::Securing { conn }]);
         let handshake = tokio::select! {
             biased;
