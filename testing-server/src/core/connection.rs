@@ -101,6 +101,7 @@ impl Connections {
         if self.slots.len() <= slot {
             self.slots.resize_with(slot + 1, || None);
         }
+
         let connection = Box::new(Connection {
             id,
             peer,
@@ -114,12 +115,13 @@ impl Connections {
             read_only: None,
             stats: ConnectionStats::NONE,
         });
+
         self.len += 1;
         let from_address = self.by_address.entry(peer.ip()).or_default();
         let others = *from_address;
         *from_address += 1;
-        if let Some(before) = self.slots[slot].replace(connection) {
-            self.uncount(before.peer);
+        if let Some(replaced) = self.slots[slot].replace(connection) {
+            self.uncount(replaced.peer);
         }
         others
     }

@@ -121,7 +121,8 @@ impl LogLimit {
     fn begin_period(&mut self, now: Moment) -> bool {
         let is_over = now.since(self.period_began) >= PERIOD;
         if is_over {
-            (self.period_began, self.logged) = (now, 0);
+            self.period_began = now;
+            self.logged = 0;
         }
         is_over
     }

@@ -102,22 +102,27 @@ impl LostReplies {
         let Some(found) = self.candidates.iter().position(|(noted, _)| *noted == to) else {
             return false;
         };
-        let (_, at) = self.candidates.remove(found);
+        let (_, loss_index) = self.candidates.remove(found);
         if error != ErrorCode::Ok {
             return false;
         }
-        let loss = &mut self.losses[at];
+
+        let loss = &mut self.losses[loss_index];
         if loss.skip_count > 0 {
             loss.skip_count -= 1;
             return false;
         }
-        self.losses.remove(at);
+
+        self.losses.remove(loss_index);
         // Remove the other requests for this entry, since its index may now belong to another
         // entry.
-        self.candidates.retain(|(noted, place)| *place != at && noted.conn != to.conn);
-        for (_, place) in &mut self.candidates {
-            *place -= usize::from(*place > at);
+        self.candidates.retain(|(noted, index)| *index != loss_index && noted.conn != to.conn);
+        for (_, index) in &mut self.candidates {
+            if *index > loss_index {
+                *index -= 1;
+            }
         }
+
         self.count += 1;
         self.cut.push(to.conn);
         true

@@ -149,7 +149,9 @@ impl ServerCore {
                 self.release_held(out);
             }
             if !out.losses.is_empty() {
-                out.losses.take_closing().into_iter().for_each(|conn| self.replica.forget(conn));
+                for conn in out.losses.take_closing() {
+                    self.replica.forget(conn);
+                }
             }
             if self.replica.order.is_resumed() {
                 return;

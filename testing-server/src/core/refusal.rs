@@ -189,7 +189,8 @@ impl Replica {
     #[cold]
     pub(crate) fn log_refused_client(&mut self, now: Moment, conn: ConnId, why: Refusal) {
         let Some(connection) = self.connections.get(conn) else { return };
-        let (client, slot) = (connection.peer, connection.phase.session());
+        let client = connection.peer;
+        let slot = connection.phase.session();
         let session = slot.and_then(|slot| self.sessions.get(slot)).map(|session| session.id);
         why.log(&mut self.log_limits, now, client, session);
     }

@@ -319,7 +319,9 @@ impl Replica {
                 "closing the connections of all clients, because the role of this server changes"
             );
         }
-        clients.into_iter().for_each(|conn| self.close(conn, out));
+        for conn in clients {
+            self.close(conn, out);
+        }
         self.sessions.discard_uncommitted();
     }
 

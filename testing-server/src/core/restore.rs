@@ -41,30 +41,10 @@ impl Replica {
         for (session, timeout_ms) in &snapshot.sessions {
             replica.restore_session(*session, *timeout_ms);
         }
+
         for (path, record) in &snapshot.nodes {
-            let path_text = || String::from_utf8_lossy(path).into_owned();
-            let acl = match record.acl {
-                -1 => {
-                    replica.tree.acls.retain(AclId::OPEN);
-                    AclId::OPEN
-                }
-                number => match snapshot.acls.get(&number) {
-                    Some(list) => replica.tree.acls.intern(list),
-                    // Apache's server writes access control lists before nodes, and applies
-                    // transactions in the meantime. The transaction that set this node's list is
-                    // replayed later and contains the list.
-                    None => {
-                        tracing::warn!(
-                            path = path_text(),
-                            acl_id = number,
-                            "the snapshot lacks the access control list of this node; if the \
-                             transaction log does not contain the list either, no client can \
-                             access the node until the superuser sets the list again"
-                        );
-                        replica.tree.acls.intern(&[NOBODY])
-                    }
-                },
-            };
+            let acl = replica.restore_acl(snapshot, record.acl, path);
+            // A snapshot has an empty path for the root.
             let path: &[u8] = if path.is_empty() { b"/" } else { path };
             let stat = &record.stat;
             let loaded = replica.tree.load(StoredNode {
@@ -76,12 +56,11 @@ impl Replica {
                 versions: (stat.version, stat.cversion, stat.aversion),
             });
             if !loaded {
-                return Err(format!(
-                    "the snapshot is damaged: the parent of {} is missing",
-                    path_text()
-                ));
+                let path = String::from_utf8_lossy(path);
+                return Err(format!("the snapshot is damaged: the parent of {path} is missing"));
             }
         }
+
         replica.tree.rebuild_quotas();
         if replica.settings.rules.digest {
             replica.tree.keep_digest();
@@ -89,6 +68,29 @@ impl Replica {
         replica.advance_zxid(zxid);
         replica.loaded_digest(snapshot.digest, zxid);
         Ok(replica)
+    }
+
+    /// Adds a reference to the ACL that has this number in a snapshot, for the node at `path`.
+    fn restore_acl(&mut self, snapshot: &Snapshot<'_>, number: i64, path: &[u8]) -> AclId {
+        // The open ACL has this number, and is not stored.
+        if number == -1 {
+            self.tree.acls.retain(AclId::OPEN);
+            return AclId::OPEN;
+        }
+        if let Some(acl) = snapshot.acls.get(&number) {
+            return self.tree.acls.intern(acl);
+        }
+
+        // Apache's server writes ACLs before nodes, and applies transactions in the meantime. The
+        // transaction that set this node's ACL is replayed later and contains the ACL.
+        tracing::warn!(
+            path = String::from_utf8_lossy(path).into_owned(),
+            acl_id = number,
+            "the snapshot lacks the access control list of this node; if the transaction log does \
+             not contain the list either, no client can access the node until the superuser sets \
+             the list again"
+        );
+        self.tree.acls.intern(&[NOBODY])
     }
 
     /// Replays a transaction from the log. An effect of the transaction that is already in the
@@ -101,11 +103,15 @@ impl Replica {
             }
             Body::CloseSession(paths) => {
                 self.sessions.remove(header.session);
-                paths.iter().for_each(|path| self.tree.replay_delete(path, header.zxid));
+                for path in paths {
+                    self.tree.replay_delete(path, header.zxid);
+                }
                 let left = self.tree.ephemerals().of(header.session);
                 let left: Vec<Box<[u8]>> =
                     left.map(|id| self.tree.at(id).image.path().into()).collect();
-                left.iter().for_each(|path| self.tree.replay_delete(path, header.zxid));
+                for path in &left {
+                    self.tree.replay_delete(path, header.zxid);
+                }
             }
             body => self.replay_change(body, header.zxid, header.time_ms),
         }
@@ -138,7 +144,9 @@ impl Replica {
                 }
             }
             Body::Multi(bodies) => {
-                bodies.iter().for_each(|body| self.replay_change(body, zxid, time_ms));
+                for body in bodies {
+                    self.replay_change(body, zxid, time_ms);
+                }
             }
             Body::CreateSession(_) | Body::CloseSession(_) => {}
             Body::Check | Body::FailedMulti(_) | Body::Error(_) => {}

@@ -47,7 +47,9 @@ impl ServerCore {
         outcome: Result<(), EpochExhausted>,
         out: &mut Outbox,
     ) {
-        if let (Err(exhausted), Some(peer)) = (outcome, self.peer.as_deref_mut()) {
+        if let Err(exhausted) = outcome
+            && let Some(peer) = self.peer.as_deref_mut()
+        {
             peer.change_role(Err(exhausted.into()), &mut self.replica, out);
         }
     }

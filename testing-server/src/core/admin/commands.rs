@@ -152,7 +152,9 @@ impl ServerCore {
 
     /// Returns the entries in the reply to a command.
     pub(crate) fn command(&mut self, command: Command, facts: &ShellInfo, out: &mut Outbox) -> Map {
-        (self.replica.sent, self.replica.open_files) = (out.sent(), facts.open_files);
+        self.replica.sent = out.sent();
+        self.replica.open_files = facts.open_files;
+
         match command {
             Command::Configuration => self.configuration_entries(),
             Command::ConnectionStatReset => {
@@ -262,16 +264,17 @@ impl ServerCore {
             entry("non_mtlsremote_conn_count", Json::whole(0)),
             entry("non_mtlslocal_conn_count", Json::whole(0)),
         ];
+
         let mut entries = vec![
             entry("version", Json::text(version(self.replica.settings.rules.server_version))),
             entry("read_only", Json::Flag(self.is_read_only())),
             entry("server_stats", Json::Map(stats)),
             entry("client_response", Json::Map(responses)),
         ];
-        let proposals = self.proposal_sizes();
-        entries.extend(proposals.map(|sizes| {
-            entry("proposal_stats", Json::Map(buffer_sizes(sizes.last, sizes.min, sizes.max)))
-        }));
+        if let Some(sizes) = self.proposal_sizes() {
+            let sizes = buffer_sizes(sizes.last, sizes.min, sizes.max);
+            entries.push(entry("proposal_stats", Json::Map(sizes)));
+        }
         entries.push(entry("node_count", Json::whole(self.replica.tree.len() + 1)));
         entries
     }
@@ -313,30 +316,32 @@ impl Replica {
         vec![entry("connections", of(false)), entry("secure_connections", of(true))]
     }
 
-    fn connection_entries(&self, of: &Connection, out: &Outbox, brief: bool) -> Map {
-        let interest = i32::from(of.phase != Phase::Handshake);
+    fn connection_entries(&self, connection: &Connection, out: &Outbox, brief: bool) -> Map {
+        let interest = i32::from(connection.phase != Phase::Handshake);
         let mut entries = vec![
-            entry("remote_socket_address", Json::text(of.peer.to_string())),
+            entry("remote_socket_address", Json::text(connection.peer.to_string())),
             entry("interest_ops", Json::whole(interest)),
-            entry("outstanding_requests", Json::whole(of.outstanding())),
-            entry("packets_received", Json::whole(of.stats.received)),
-            entry("packets_sent", Json::whole(out.sent_to(of.id))),
+            entry("outstanding_requests", Json::whole(connection.outstanding())),
+            entry("packets_received", Json::whole(connection.stats.received)),
+            entry("packets_sent", Json::whole(out.sent_to(connection.id))),
         ];
         if brief {
             return entries;
         }
-        let session = of.phase.session().and_then(|slot| self.sessions.get(slot));
-        let ConnectionStats { last_op, last_xid, last_zxid, last_response, latency, .. } = of.stats;
+
+        let session = connection.phase.session().and_then(|slot| self.sessions.get(slot));
+        let ConnectionStats { last_op, last_xid, last_zxid, last_response, latency, .. } =
+            connection.stats;
         let timeout = session.map_or(0, |session| session.timeout.as_millis());
-        let responded = last_op.map_or(0, |_| self.wall_ms(last_response));
+        let last_response_ms = last_op.map_or(0, |_| self.wall_ms(last_response));
         entries.extend([
             entry("session_id", Json::whole(session.map_or(0, |session| session.id.0))),
             entry("last_operation", Json::text(last_op.map_or("NA", short_name))),
-            entry("established", Json::whole(self.wall_ms(of.established))),
+            entry("established", Json::whole(self.wall_ms(connection.established))),
             entry("session_timeout", Json::whole(timeout)),
             entry("last_cxid", Json::whole(last_xid.0)),
             entry("last_zxid", Json::whole(last_zxid.0)),
-            entry("last_response_time", Json::whole(responded)),
+            entry("last_response_time", Json::whole(last_response_ms)),
             entry("last_latency", Json::whole(latency.last_ms)),
             entry("min_latency", Json::whole(latency.min_ms())),
             entry("avg_latency", Json::whole(latency.whole_mean_ms())),
@@ -361,7 +366,8 @@ impl Replica {
     }
 
     fn watch_summary_entries(&self) -> Map {
-        let (by_session, by_path) = (self.data_watches(), self.data_watches_by_path());
+        let by_session = self.data_watches();
+        let by_path = self.data_watches_by_path();
         let total: usize = by_path.values().map(Vec::len).sum();
         vec![
             entry("num_connections", Json::whole(by_session.len())),

@@ -82,7 +82,9 @@ impl Distribution {
     /// Returns the durations of the last eight to ten minutes.
     pub(super) fn recent(&self) -> Histogram {
         let mut recent = self.current.clone();
-        self.ended.iter().for_each(|(_, histogram)| recent.merge(histogram));
+        for (_, histogram) in &self.ended {
+            recent.merge(histogram);
+        }
         recent
     }
 
@@ -131,7 +133,8 @@ impl Histogram {
     pub(super) fn interpolated(&self, thousandths: u64) -> u64 {
         let count = self.count();
         let position = thousandths.saturating_mul(count + 1);
-        let (rank, fraction) = (position / 1000, position % 1000);
+        let rank = position / 1000;
+        let fraction = position % 1000;
         let [lower, upper] = [rank, rank + 1].map(|rank| self.at_rank(rank.max(1).min(count)));
         lower + (fraction * (upper - lower) + 500) / 1000
     }
@@ -166,7 +169,9 @@ impl Histogram {
 
     fn merge(&mut self, other: &Self) {
         self.zeros += other.zeros;
-        other.counts.iter().enumerate().for_each(|(bucket, count)| self.add(bucket, *count));
+        for (bucket, count) in other.counts.iter().enumerate() {
+            self.add(bucket, *count);
+        }
     }
 }
 

@@ -60,6 +60,7 @@ impl ServerCore {
             let name = word.name();
             return format!("{name} is not executed because it is not in the whitelist.\n");
         }
+
         self.replica.sent = out.sent();
         match &word.name {
             b"ruok" => "imok".to_owned(),
@@ -244,6 +245,7 @@ impl Replica {
         for session in self.sessions.iter() {
             buckets.entry(session.expires()).or_default().push(session);
         }
+
         let mut text = format!(
             "SessionTracker dump:\nSession Sets ({})/({}):\n",
             buckets.len(),
@@ -256,6 +258,7 @@ impl Replica {
                 _ = writeln!(text, "\t{:#x}", session.id.0);
             }
         }
+
         let ephemerals = self.ephemeral_views();
         _ = writeln!(
             text,
@@ -268,6 +271,7 @@ impl Replica {
                 _ = writeln!(text, "\t{path}");
             }
         }
+
         self.dump_connections(&mut text);
         text
     }
@@ -280,8 +284,10 @@ impl Replica {
             let id = session.map_or(SessionId::NONE, |session| session.id);
             buckets.entry(due).or_default().push((connection.peer, id));
         }
-        let (sets, all) = (buckets.len(), self.connections.len());
-        _ = writeln!(text, "Connections dump:\nConnections Sets ({sets})/({all}):");
+
+        let sets = buckets.len();
+        let total = self.connections.len();
+        _ = writeln!(text, "Connections dump:\nConnections Sets ({sets})/({total}):");
         for (due, connections) in &buckets {
             let due = znode::utc::java(self.wall_ms(*due));
             _ = writeln!(text, "{} expire at {due}:", connections.len());
@@ -294,7 +300,8 @@ impl Replica {
     /// Returns the reply to `wchs`. Like the other replies about watches, it reports only data
     /// watches and persistent watches, not child watches.
     fn watch_summary(&self) -> String {
-        let (by_session, by_path) = (self.data_watches(), self.data_watches_by_path());
+        let by_session = self.data_watches();
+        let by_path = self.data_watches_by_path();
         let total: usize = by_path.values().map(Vec::len).sum();
         format!(
             "{} connections watching {} paths\nTotal watches:{total}\n",
@@ -379,6 +386,7 @@ pub(super) fn environment(server: ServerVersion) -> Vec<(&'static str, &'static 
         "os.memory.max",
         "os.memory.total",
     ];
+
     let value = |key| match key {
         "host.name" => "localhost",
         "os.name" => std::env::consts::OS,

@@ -44,6 +44,7 @@ impl ServerCore {
             let ports: Vec<String> = addresses.iter().map(|at| port(at).to_string()).collect();
             ports.join("|")
         };
+
         let mut text = String::new();
         // Writing to a string cannot fail.
         let _ = write!(

@@ -18,6 +18,7 @@ impl ServerCore {
         let mut metrics = Metrics::default();
         self.put_gauges(&mut metrics);
         self.replica.put_counters(&mut metrics);
+
         for name in COUNTERS {
             metrics.counter(name, 0);
         }
@@ -27,6 +28,7 @@ impl ServerCore {
         for name in DISTRIBUTIONS {
             metrics.summary(name, Summary::Distribution, &Distribution::NONE);
         }
+
         metrics.summary("readlatency", Summary::Distribution, &self.replica.stats.reads);
         metrics.summary("updatelatency", Summary::Distribution, &self.replica.stats.updates);
         metrics.summary("fsynctime", Summary::Plain, &self.replica.stats.syncs);
@@ -64,15 +66,18 @@ impl ServerCore {
         metrics.gauge("auth_failed_count", self.replica.stats.auth_failed);
         metrics.gauge("min_latency", latency.min_ms());
         metrics.gauge("max_latency", latency.max_ms);
+
         // Apache's server also reports -1 if a number is unknown.
         let known = |count: Option<usize>| count.map_or(-1, usize::cast_signed);
         metrics.gauge("open_file_descriptor_count", known(self.replica.open_files.count));
         metrics.gauge("max_file_descriptor_count", known(self.replica.open_files.max));
         metrics.gauge("approximate_data_size", self.replica.tree.data_size());
         metrics.gauge("uptime", self.replica.now.since(self.replica.started).as_millis());
+
         let securing = |connection: &&Connection| connection.tls == TlsState::Securing;
         let securing = self.replica.connections.iter().filter(securing).count();
         metrics.gauge("outstanding_tls_handshake", securing);
+
         if let Some(peer) = &self.peer {
             peer.put_metrics(self.replica.now, metrics);
         }

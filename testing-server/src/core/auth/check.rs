@@ -141,6 +141,8 @@ fn fixup_entry<'a>(
     fixed: &mut AclBuilder<'a, '_>,
 ) -> Result<(), ErrorCode> {
     let scheme = entry.id.scheme.as_deref().ok_or(ErrorCode::InvalidAcl)?;
+    // This scheme stands for each authenticated identity of the client, which must have at least
+    // one.
     if scheme == "auth" {
         let before = fixed.list.len();
         for identity in identities {
@@ -151,7 +153,8 @@ fn fixup_entry<'a>(
         }
         return if fixed.list.len() > before { Ok(()) } else { Err(ErrorCode::InvalidAcl) };
     }
-    let valid = match (scheme, entry.id.id.as_deref()) {
+
+    let is_valid = match (scheme, entry.id.id.as_deref()) {
         // Apache dereferences the null, and its client gets this error.
         (name, None) if name == "world" || schemes.find(name).is_some() => {
             return Err(ErrorCode::MarshallingError);
@@ -160,7 +163,7 @@ fn fixup_entry<'a>(
         (name, Some(id)) => schemes.find(name).is_some_and(|scheme| scheme.is_valid(id)),
         (_, None) => false,
     };
-    if !valid {
+    if !is_valid {
         return Err(ErrorCode::InvalidAcl);
     }
     fixed.push(entry.clone())

@@ -23,9 +23,8 @@ impl AuthScheme for Ip {
     }
 
     fn matches(&self, id: &str, named: &str) -> bool {
-        let (Ok(address), Some(network)) = (id.parse(), Network::parse(named)) else {
-            return false;
-        };
+        let Ok(address) = id.parse() else { return false };
+        let Some(network) = Network::parse(named) else { return false };
         network.contains(address)
     }
 

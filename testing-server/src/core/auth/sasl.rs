@@ -115,6 +115,7 @@ fn check(logins: &Logins, response: &[u8], nonce: &str) -> Result<(String, Strin
         .map_err(|_| "the client's login message is not valid DIGEST-MD5")?;
     let is_utf8 = response.get("charset").is_some();
     let text = |name| response.get(name).map(|value| decoded(value, is_utf8));
+
     let user = text("username").ok_or("the client's login message has no user name")?;
     let realm = text("realm").unwrap_or_default();
     if !realm.is_empty() && realm != SERVER {
@@ -132,31 +133,34 @@ fn check(logins: &Logins, response: &[u8], nonce: &str) -> Result<(String, Strin
     if !uri.eq_ignore_ascii_case(URI.as_bytes()) {
         return Err("the client logs in to another service than zookeeper/zk-sasl-md5");
     }
+
     let cnonce =
         response.get("cnonce").ok_or("the client's login message lacks the field cnonce")?;
-    let shown =
+    let client_proof =
         response.get("response").ok_or("the client's login message lacks the field response")?;
     let password = logins.users.get(&user);
-    let nothing = Secret::default();
+    let empty_password = Secret::default();
     let exchange = Exchange {
         user: &user,
         realm: &realm,
-        password: password.unwrap_or(&nothing).expose(),
+        password: password.unwrap_or(&empty_password).expose(),
         authzid: response.get("authzid").filter(|authzid| !authzid.is_empty()),
         nonce: nonce.as_bytes(),
         cnonce,
         uri,
     };
+
     // The response is computed for unknown users too, so that the response time does not reveal
     // which users exist.
-    let knows = is_equal(shown, exchange.response().as_bytes());
-    if password.is_none() || !knows {
+    let knows_password = is_equal(client_proof, exchange.response().as_bytes());
+    if password.is_none() || !knows_password {
         return Err("unknown user name or wrong password");
     }
     // The authorization id is always in UTF-8.
     if exchange.authzid.is_some_and(|authzid| authzid != user.as_bytes()) {
         return Err("the client's authorization id differs from its user name");
     }
+
     let proof = format!("rspauth={}", exchange.proof());
     Ok((user, proof))
 }

@@ -66,6 +66,7 @@ impl Scanner<'_> {
             || is_object_id(word.strip_prefix("OID.").unwrap_or(&word))
     }
 
+    /// Skips the value of an attribute, and returns whether it is valid.
     fn value(&mut self) -> bool {
         if let Some(quoted) = self.rest.strip_prefix('"') {
             return self.quoted(quoted);
@@ -75,6 +76,7 @@ impl Scanner<'_> {
             self.rest = &hex[end..];
             return is_der(&hex[..end]);
         }
+
         let mut chars = self.rest.char_indices();
         while let Some((at, c)) = chars.next() {
             match c {
@@ -83,6 +85,7 @@ impl Scanner<'_> {
                     return true;
                 }
                 '<' | '>' | '"' => return false,
+                // A backslash is followed by two hexadecimal digits, or by a special character.
                 '\\' => match chars.next() {
                     Some((_, c)) if c.is_ascii_hexdigit() => {
                         if !chars.next().is_some_and(|(_, c)| c.is_ascii_hexdigit()) {
@@ -116,11 +119,8 @@ impl Scanner<'_> {
 fn is_object_id(text: &str) -> bool {
     let mut numbers = text.split('.');
     let number = |text: &str| text.parse::<u32>().ok().filter(|_| !text.starts_with('+'));
-    let (Some(top), Some(second)) =
-        (numbers.next().and_then(number), numbers.next().and_then(number))
-    else {
-        return false;
-    };
+    let Some(top) = numbers.next().and_then(number) else { return false };
+    let Some(second) = numbers.next().and_then(number) else { return false };
     top <= 2 && (top == 2 || second < 40) && numbers.all(|text| number(text).is_some())
 }
 

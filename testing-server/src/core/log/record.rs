@@ -259,6 +259,7 @@ fn body<'a>(
         ERROR => return from.read::<i32>().map(Body::Error),
         _ => {}
     }
+
     match OpCode::try_from(kind).map_err(|_| unknown.clone())? {
         OpCode::Create | OpCode::Create2 => plain_create(kind, session, from),
         OpCode::CreateContainer => {
@@ -327,7 +328,8 @@ fn create<'a>(
     owner: OwnerKind,
     parent_cversion: i32,
 ) -> Body<'a> {
-    let (acl, owner) = (acl.unwrap_or_default(), owner.encode());
+    let acl = acl.unwrap_or_default();
+    let owner = owner.encode();
     Body::Create { path: path.0, data, acl, owner, parent_cversion, plain: false }
 }
 
@@ -353,7 +355,7 @@ fn multi<'a>(
 
 /// Encodes a transaction: its header, its record, and the digest of the tree after it.
 pub(crate) fn put_txn(txn: &Txn, cxid: Xid, acls: &AclCache, out: &mut Vec<u8>) {
-    let (session, zxid, time_ms) = (txn.session, txn.zxid, txn.time_ms);
+    let Txn { session, zxid, time_ms, .. } = *txn;
     out.put(&TxnHeader { session, cxid, zxid, time_ms, kind: kind(&txn.change) });
     put_change(&txn.change, acls, out);
     if let Some(digest) = txn.digest {
@@ -413,7 +415,9 @@ fn put_change(change: &Change, acls: &AclCache, out: &mut Vec<u8>) {
         }
         Change::CloseSession(paths) => {
             out.put_len(paths.len());
-            paths.iter().for_each(|path| out.put(&PathBytes(path)));
+            for path in paths {
+                out.put(&PathBytes(path));
+            }
         }
         Change::Error(error) => out.put(&error.code()),
     }
@@ -421,7 +425,8 @@ fn put_change(change: &Change, acls: &AclCache, out: &mut Vec<u8>) {
 
 fn put_create(op: OpCode, new: &NewNode, acls: &AclCache, out: &mut Vec<u8>) {
     let path = PathBytes(new.image.path());
-    let (data, parent_cversion) = (new.image.data(), new.parent_cversion);
+    let data = new.image.data();
+    let parent_cversion = new.parent_cversion;
     let acl = Some(acl_records(acls, new.acl));
     match (op, OwnerKind::of(new.owner)) {
         (OpCode::CreateContainer, _) => {

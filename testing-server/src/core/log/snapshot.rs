@@ -114,7 +114,8 @@ impl<'a> Snapshot<'a> {
         let mut reader =
             Reader { bytes, from: Decoder::new(bytes), sum: Adler32::new(), summed: 0 };
         let mut read = || {
-            let (sessions, acls) = (reader.sessions()?, reader.acls()?);
+            let sessions = reader.sessions()?;
+            let acls = reader.acls()?;
             Ok(Self { sessions, acls, nodes: reader.nodes()?, digest: None, last_processed: None })
         };
         let read: Result<Self, DecodeError> = read();
@@ -197,7 +198,8 @@ impl<'a> Reader<'a> {
     }
 
     fn digest(&mut self) -> Result<StoredDigest, DecodeError> {
-        let (zxid, version) = (self.from.read()?, self.from.read()?);
+        let zxid = self.from.read()?;
+        let version = self.from.read()?;
         // Digests of the first version are text, and are not compared.
         let digest = match version {
             ..DIGEST_VERSION => self.from.string().map(|_| 0)?,

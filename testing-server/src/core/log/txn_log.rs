@@ -132,6 +132,7 @@ impl<'a> LogReader<'a> {
         let header = &bytes[..HEADER_LEN.min(bytes.len())];
         let used = &bytes[..used_len(bytes)];
         let is_ours = header == FILE_HEADER;
+
         // A new log consists of a header and a mark, and is synced before records are written. If
         // the file is not longer than that, a crash may have left any content.
         if !is_ours && used.len() <= NEW_LEN {
@@ -143,6 +144,7 @@ impl<'a> LogReader<'a> {
                 "the file does not start with the header of a transaction log",
             ));
         }
+
         let (bytes, tail) = match mark(used) {
             Some(synced) if is_ours && used.len() >= NEW_LEN => {
                 (&used[..used.len() - MARK_LEN], Tail::Synced(synced))
@@ -173,6 +175,7 @@ impl<'a> LogReader<'a> {
         if self.at >= self.bytes.len() {
             return Ok(Next::End);
         }
+
         let why = match entry_at(self.bytes, self.at) {
             Ok(entry) => {
                 self.at += PREFIX_LEN + entry.len() + 1;
@@ -180,6 +183,9 @@ impl<'a> LogReader<'a> {
             }
             Err(why) => why,
         };
+
+        // The record is invalid. It is torn if a crash can have interrupted its write. Otherwise,
+        // it was damaged later.
         let (is_torn, why) = match self.tail {
             Tail::Synced(synced) if self.at >= synced => (true, why.to_owned()),
             Tail::Synced(synced) => {
@@ -187,13 +193,14 @@ impl<'a> LogReader<'a> {
             }
             tail => match entry_after(self.bytes, self.at) {
                 Some(behind) => {
-                    let is_near = self.bytes.len() - self.at <= WRITE_LEN_MAX + MARK_LEN;
+                    let is_in_last_write = self.bytes.len() - self.at <= WRITE_LEN_MAX + MARK_LEN;
                     let why = format!("{why}, but a valid record follows at offset {behind}");
-                    (tail == Tail::MarkLost && is_near, why)
+                    (tail == Tail::MarkLost && is_in_last_write, why)
                 }
                 None => (tail == Tail::MarkLost || is_torn(self.bytes, self.at), why.to_owned()),
             },
         };
+
         let damage = Damage::new(self.at, why);
         if is_torn { Ok(Next::Torn(damage)) } else { Err(damage) }
     }

@@ -257,7 +257,9 @@ impl SessionTracker {
         }
         for slot in self.by_id.values() {
             let session = &mut self.sessions[slot.0];
-            (session.closing, session.owner, session.conn) = (false, None, None);
+            session.closing = false;
+            session.owner = None;
+            session.conn = None;
         }
     }
 

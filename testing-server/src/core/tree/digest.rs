@@ -63,13 +63,14 @@ impl Digest {
     /// Marks a node as changed. Returns `false` if it was marked already.
     #[inline]
     fn mark(&mut self, id: NodeId) -> bool {
-        let (at, bit) = (id.0 as usize / 64, 1 << (id.0 % 64));
-        if at >= self.marks.len() {
-            self.marks.resize(at + 1, 0);
+        let word = id.0 as usize / 64;
+        let bit = 1 << (id.0 % 64);
+        if word >= self.marks.len() {
+            self.marks.resize(word + 1, 0);
         }
-        let is_new = self.marks[at] & bit == 0;
+        let is_new = self.marks[word] & bit == 0;
         if is_new {
-            self.marks[at] |= bit;
+            self.marks[word] |= bit;
             self.changed.push(id);
         }
         is_new

@@ -89,8 +89,12 @@ impl Freezes {
         let Some(newest) = self.newest_needing(id) else { return };
         newest.saved.entry(id.0).or_insert_with(|| {
             acls.retain(node.acl);
-            let (meta, parent, acl) = (node.meta(), node.parent, node.acl);
-            Saved::Node(SavedNode { meta, parent, acl, image: None })
+            Saved::Node(SavedNode {
+                meta: node.meta(),
+                parent: node.parent,
+                acl: node.acl,
+                image: None,
+            })
         });
     }
 
@@ -173,14 +177,16 @@ impl Tree {
     ) -> Option<bool> {
         let at = self.freezes.find(id)?;
         let freeze = &self.freezes.list[at];
-        let (from, bound) = (freeze.cursor, freeze.bound);
+        let from = freeze.cursor;
+        let bound = freeze.bound;
         let end = bound.min(from.saturating_add(SCANNED_MAX));
-        let mut above = Vec::new();
+
+        let mut chain = Vec::new();
         for number in from..end {
             self.freezes.list[at].cursor = number + 1;
-            self.chain(at, NodeId(number), &mut above);
+            self.chain(at, NodeId(number), &mut chain);
             let mut enough = false;
-            while let Some(id) = above.pop() {
+            while let Some(id) = chain.pop() {
                 enough |= self.visit(at, id, &mut put);
             }
             if enough {
@@ -271,13 +277,20 @@ fn view<'a>(
 ) -> Option<FrozenNode<'a>> {
     let mut saved = freezes.iter().filter_map(|freeze| freeze.saved.get(&id.0));
     match saved.next() {
+        // The node has not changed since the freeze.
         None => {
             let node = nodes.get(id.0)?;
-            let (meta, acl, parent) = (node.meta(), node.acl, node.parent);
-            Some(FrozenNode { image: &node.image, meta, acl, parent })
+            Some(FrozenNode {
+                image: &node.image,
+                meta: node.meta(),
+                acl: node.acl,
+                parent: node.parent,
+            })
         }
         Some(Saved::Nothing) => None,
         Some(Saved::Node(node)) => {
+            // An image is saved only when it is replaced, so a later freeze or the tree may still
+            // have it.
             let image = node.image.as_ref().or_else(|| {
                 saved.find_map(|later| match later {
                     Saved::Node(later) => later.image.as_ref(),

@@ -113,6 +113,7 @@ impl Tree {
             digest: None,
             freezes: Freezes::default(),
         };
+
         // These nodes are inserted directly, so that the numbers of created children stay zero.
         for path in RESERVED {
             let parent = parent(path).and_then(|parent| tree.lookup(parent)).unwrap_or(ROOT);
@@ -123,8 +124,9 @@ impl Tree {
                 tree.link(parent, id);
             }
         }
+
         let read_only = tree.acls.intern(&[AclRecord::new(Perms::READ, "world", "anyone")]);
-        tree.set_acl(RESERVED[3], read_only, -1);
+        tree.set_acl(CONFIG_PATH, read_only, -1);
         tree
     }
 
@@ -207,8 +209,11 @@ impl Tree {
         let above = parent(new.image.path()).expect("the root is never created");
         let parent = self.lookup(above).expect("a create is checked against its parent");
         let mut node = new_node(new.image, new.acl, new.owner, parent);
-        (node.czxid, node.mzxid, node.pzxid) = (zxid, zxid, zxid);
-        (node.ctime_ms, node.mtime_ms) = (time_ms, time_ms);
+        node.czxid = zxid;
+        node.mzxid = zxid;
+        node.pzxid = zxid;
+        node.ctime_ms = time_ms;
+        node.mtime_ms = time_ms;
         let id = self.insert(node);
         self.link(parent, id);
         if new.parent_cversion > self.at(parent).cversion {
@@ -261,11 +266,13 @@ impl Tree {
 
     /// Computes the usage of the subtree at `of`, and writes it to the node `usage`.
     fn recount(&mut self, of: &[u8], usage: NodeId) {
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         let mut waiting: Vec<NodeId> = self.lookup(of).into_iter().collect();
         while let Some(id) = waiting.pop() {
             let node = self.at(id);
-            (count, bytes) = (count + 1, bytes + len(node.image.data_len()));
+            count += 1;
+            bytes += len(node.image.data_len());
             waiting.extend_from_slice(node.children());
         }
         self.rewrite(usage, &Amounts::of(count, bytes));
@@ -303,6 +310,7 @@ impl Tree {
         if let Some(digest) = &mut self.digest {
             digest.note_changed(id, &node);
         }
+
         self.index.remove(hash, id.0);
         self.unlink(&node);
         self.raise_pzxid(node.parent, zxid);
@@ -310,11 +318,14 @@ impl Tree {
             self.ephemerals.remove(session, id, path.len());
         }
         self.reapable.remove(&id);
+
         if let Some(QuotaNode::Limits(of)) = QuotaNode::of(path) {
             self.quotas.deactivate(of);
         }
         self.count_usage(path, -1, -len(node.image.data_len()));
+
         let deleted = Deleted { acl: node.acl, parent: node.parent };
+        // Snapshots in progress may still need the node.
         if !self.freezes.is_empty() {
             self.freezes.save(id, &node, &mut self.acls);
             self.freezes.keep(id, node.image);

@@ -40,7 +40,8 @@ impl<'a> QuotaNode<'a> {
     pub(super) fn of(path: &'a [u8]) -> Option<Self> {
         let below = path.strip_prefix(QUOTA)?;
         let slash = below.iter().rposition(|byte| *byte == b'/')?;
-        let (of, name) = (&below[..slash], &below[slash + 1..]);
+        let of = &below[..slash];
+        let name = &below[slash + 1..];
         // A quota of the root is ignored.
         match name {
             _ if of.is_empty() => None,

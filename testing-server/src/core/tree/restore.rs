@@ -53,6 +53,7 @@ impl Tree {
             (Some(id), _) => id,
             (None, None) => return false,
             (None, Some(above)) => {
+                // A placeholder, which is filled in below like an existing node.
                 self.acls.retain(AclId::OPEN);
                 let node = new_node(Image::new(path, None), AclId::OPEN, 0, above);
                 let id = self.insert(node);
@@ -60,6 +61,7 @@ impl Tree {
                 id
             }
         };
+
         debug_assert!(self.freezes.is_empty(), "a tree is loaded before it is written");
         let node = &mut self.nodes[id.0];
         let acl_before = std::mem::replace(&mut node.acl, stored.acl);
@@ -70,6 +72,7 @@ impl Tree {
         (node.ctime_ms, node.mtime_ms) = stored.times_ms;
         (node.version, node.cversion, node.aversion) = stored.versions;
         self.acls.release(acl_before);
+
         let path_len = self.at(id).image.path().len();
         if let OwnerKind::Session(session) = OwnerKind::of(owner_before) {
             self.ephemerals.remove(session, id, path_len);
@@ -92,13 +95,15 @@ impl Tree {
                 paths.push(node.image.path().to_vec());
             }
         });
+
         for path in &paths {
             if let Some(QuotaNode::Limits(of)) = QuotaNode::of(path) {
                 self.quotas.activate(of);
             }
         }
         for path in &paths {
-            if let (Some(QuotaNode::Usage(of)), Some(id)) = (QuotaNode::of(path), self.lookup(path))
+            if let Some(QuotaNode::Usage(of)) = QuotaNode::of(path)
+                && let Some(id) = self.lookup(path)
             {
                 self.recount(of, id);
             }

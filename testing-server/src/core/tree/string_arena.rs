@@ -43,8 +43,7 @@ pub(super) struct StringArena {
 impl StringArena {
     /// Creates an empty arena.
     pub(super) fn new() -> Self {
-        let (blocks, free) = (Vec::new(), Vec::new());
-        Self { blocks, taken: 0, free, packed: 0, long: Slab::new() }
+        Self { blocks: Vec::new(), taken: 0, free: Vec::new(), packed: 0, long: Slab::new() }
     }
 
     /// Stores a copy of a string.

@@ -221,10 +221,13 @@ impl Watches {
             .map(|(_, watch)| (self.path(watch.path), watch.conn, Modes(watch.modes.get())))
     }
 
+    /// Adds to `notified` the connections that watch `path` in one of the modes of `table`, and
+    /// removes the modes in `spent` from their watches.
     fn notify(&mut self, path: &[u8], table: Modes, spent: Modes, notified: &mut Vec<u32>) {
         let Some(path) = self.watched(path) else {
             return;
         };
+
         let mut next = self.paths[path].first;
         while next != NIL {
             let id = next;
@@ -234,6 +237,8 @@ impl Watches {
             if !modes.intersects(table) {
                 continue;
             }
+
+            // A connection gets one event for a change, even if several of its watches match.
             let watcher = &mut self.by_conn[watch.conn as usize];
             if watcher.notified != self.change {
                 watcher.notified = self.change;
@@ -301,7 +306,8 @@ impl Watches {
         if self.by_conn.len() <= slot {
             self.by_conn.resize(slot + 1, Watcher { first: NIL, count: 0, notified: 0 });
         }
-        let mine = self.by_conn[slot].first;
+
+        let first_of_conn = self.by_conn[slot].first;
         let first = self.paths[path].first;
         let last = if first == NIL { NIL } else { self.watches[first].on_path.before };
         let id = self.watches.insert(Watch {
@@ -309,8 +315,10 @@ impl Watches {
             conn,
             path,
             on_path: Links { before: last, after: NIL },
-            of_conn: Links { before: NIL, after: mine },
+            of_conn: Links { before: NIL, after: first_of_conn },
         });
+
+        // In the list of a path, `before` of the first watch points to the last one.
         if first == NIL {
             self.watches[id].on_path.before = id;
         } else {
@@ -321,13 +329,15 @@ impl Watches {
         watched.first = if first == NIL { id } else { first };
         watched.count += 1;
         let mut is_crowded = watched.count > SEARCHED_MAX;
-        if mine != NIL {
-            self.watches[mine].of_conn.before = id;
+
+        if first_of_conn != NIL {
+            self.watches[first_of_conn].of_conn.before = id;
         }
         let watcher = &mut self.by_conn[slot];
         watcher.first = id;
         watcher.count += 1;
         is_crowded |= watcher.count > SEARCHED_MAX;
+
         self.recursive += usize::from(modes.intersects(Modes::RECURSIVE));
         self.count += modes.tables();
         if is_crowded {

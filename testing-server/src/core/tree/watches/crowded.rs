@@ -27,33 +27,41 @@ impl Watches {
     /// list are added to the index or removed from it, too.
     #[cold]
     pub(super) fn update_crowded(&mut self, id: u32, is_added: bool) {
-        let (path, conn) = (self.watches[id].path, self.watches[id].conn);
-        let (on_path, of_conn) = (self.paths[path].count, self.by_conn[conn as usize].count);
-        let mut concerned = Vec::new();
-        if on_path.min(of_conn) > SEARCHED_MAX {
-            concerned.push((id, path, conn));
+        let path = self.watches[id].path;
+        let conn = self.watches[id].conn;
+        let path_count = self.paths[path].count;
+        let conn_count = self.by_conn[conn as usize].count;
+
+        let mut affected = Vec::new();
+        if path_count.min(conn_count) > SEARCHED_MAX {
+            affected.push((id, path, conn));
         }
-        let pair = |id: u32| (id, self.watches[id].path, self.watches[id].conn);
-        if on_path == SEARCHED_MAX + 1 {
+
+        // If one of the two lists crosses the limit, that affects each of its watches whose other
+        // list is long, too.
+        let entry = |id: u32| (id, self.watches[id].path, self.watches[id].conn);
+        if path_count == SEARCHED_MAX + 1 {
             let next = |id: &u32| some(self.watches[*id].on_path.after);
             let others =
                 successors(some(self.paths[path].first), next).filter(|other| *other != id);
             let is_long =
                 |(_, _, conn): &(u32, u32, u32)| self.by_conn[*conn as usize].count > SEARCHED_MAX;
-            concerned.extend(others.map(pair).filter(is_long));
+            affected.extend(others.map(entry).filter(is_long));
         }
-        if of_conn == SEARCHED_MAX + 1 {
+        if conn_count == SEARCHED_MAX + 1 {
             let next = |id: &u32| some(self.watches[*id].of_conn.after);
             let first = some(self.by_conn[conn as usize].first);
             let others = successors(first, next).filter(|other| *other != id);
             let is_long = |(_, path, _): &(u32, u32, u32)| self.paths[*path].count > SEARCHED_MAX;
-            concerned.extend(others.map(pair).filter(is_long));
+            affected.extend(others.map(entry).filter(is_long));
         }
-        for (id, path, conn) in concerned {
+
+        for (id, path, conn) in affected {
             let hash = self.hash_pair(path, conn);
-            match is_added {
-                true => self.crowded.insert(hash, id),
-                false => self.crowded.remove(hash, id),
+            if is_added {
+                self.crowded.insert(hash, id);
+            } else {
+                self.crowded.remove(hash, id);
             }
         }
     }
