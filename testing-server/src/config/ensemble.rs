@@ -253,17 +253,21 @@ impl Ensemble {
         let mut members = MemberLines::default();
         let properties = properties::parse(content).map_err(|error| error.in_file(name))?;
         for Property { line, key, value } in properties {
-            let (key, value) = (key.trim(), value.trim());
-            let wrong = |what| format!("{name}:{line}: {key}={value}: {what}");
+            let key = key.trim();
+            let value = value.trim();
+            let invalid = |what| format!("{name}:{line}: {key}={value}: {what}");
             if key == "version" {
-                return Err(wrong(
+                return Err(invalid(
                     "not allowed in this file; to set the version, add it to the file's name, as \
                      in zoo.cfg.dynamic.100000000",
                 ));
             }
             if !text::is_membership(key) {
-                return Err(wrong("only server.N, group.N and weight.N are allowed in this file"));
+                return Err(invalid(
+                    "only server.N, group.N and weight.N are allowed in this file",
+                ));
             }
+
             let taken = members.take(&mut self.config, line, key, value);
             taken.map_err(|what| format!("{name}:{what}"))?;
         }
@@ -278,12 +282,15 @@ impl Ensemble {
         if self.connect_to_learner_master_limit == 0 {
             self.connect_to_learner_master_limit = self.init_limit;
         }
-        let several = self.members().find(|(_, member)| member.addresses.len() > 1);
-        if let Some((id, _)) = several.filter(|_| !self.multi_address_enabled) {
+
+        if !self.multi_address_enabled
+            && let Some((id, _)) = self.members().find(|(_, member)| member.addresses.len() > 1)
+        {
             return Err(format!(
                 "server.{id}: several addresses require multiAddress.enabled=true"
             ));
         }
+
         let voters = self.participants().count();
         let observers = self.config.members.len() - voters;
         if voters == 0 && !self.standalone_enabled {
@@ -297,6 +304,7 @@ impl Ensemble {
             return Err(why.to_owned());
         }
         self.config.check_groups().map_err(|error| error.to_string())?;
+
         if self.is_distributed() {
             for (key, limit) in [("initLimit", self.init_limit), ("syncLimit", self.sync_limit)] {
                 if limit == 0 {
@@ -332,7 +340,9 @@ impl Ensemble {
         if !self.is_distributed() {
             return notes;
         }
-        let (count, used) = (rules.committed_log_count, rules.committed_log_count_max());
+
+        let count = rules.committed_log_count;
+        let used = rules.committed_log_count_max();
         if count < used {
             notes.push(format!("commitLogCount={count}: using {used}, the lowest possible value"));
         }

@@ -21,6 +21,7 @@ pub(super) fn check(path: &str) -> Result<Option<Note>, String> {
         return Err("variables are not replaced in this file; write the path itself".to_owned());
     }
     check_encoding(path)?;
+
     if has_comment(path) {
         let why = "the text after # is part of the folder's name; a comment must be on a line of \
                    its own";
@@ -29,6 +30,7 @@ pub(super) fn check(path: &str) -> Result<Option<Note>, String> {
     if Path::new(path).is_absolute() || path.starts_with("./") {
         return Ok(None);
     }
+
     let used = path::absolute(path).map_err(|error| error.to_string())?;
     let why = match path.chars().next() {
         Some('"' | '\'') => "quotation marks are part of the path in this file",

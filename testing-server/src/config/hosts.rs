@@ -31,11 +31,13 @@ pub(super) fn listen_address(
     look_up: Lookup,
 ) -> Result<(IpAddr, Option<Note>), String> {
     const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+
     let local_only = "only clients on this machine can connect";
     if host.is_empty() {
         let why = format!("an empty address stands for {LOOPBACK}, so {local_only}");
         return Ok((LOOPBACK, Some(Note::remark(why))));
     }
+
     let bare = host.trim_matches(['[', ']']);
     if let Ok(address) = bare.parse() {
         return Ok((address, None));
@@ -43,13 +45,15 @@ pub(super) fn listen_address(
     if bare.eq_ignore_ascii_case("localhost") {
         return Ok((LOOPBACK, None));
     }
-    let wrong = |why: &dyn std::fmt::Display| {
+
+    let not_found = |why: &dyn std::fmt::Display| {
         format!("cannot find this host: {why}; check the name and DNS, or write an IP address")
     };
-    let found = look_up(bare).map_err(|error| wrong(&error))?;
+    let found = look_up(bare).map_err(|error| not_found(&error))?;
     // Java prefers IPv4 addresses too.
     let first = found.iter().find(|address| address.is_ipv4()).or_else(|| found.first());
-    let address = *first.ok_or_else(|| wrong(&"no address is known"))?;
+    let address = *first.ok_or_else(|| not_found(&"no address is known"))?;
+
     let has_others = found.iter().any(|other| *other != address);
     let note = match (address.is_loopback(), has_others) {
         (true, _) => Some(format!("the address of this host is {address}, so {local_only}")),

@@ -28,11 +28,12 @@ pub(crate) fn users(
     let mut found = None;
     while let Some(name) = tokens.next()? {
         let name = name.word(tokens.line)?;
-        let users = read_section(&mut tokens, name, properties)?;
-        if name == section && found.replace(users).is_some() {
+        let modules = read_section(&mut tokens, name, properties)?;
+        if name == section && found.replace(modules).is_some() {
             return Err(format!("the file has two sections named {section}; only one is allowed"));
         }
     }
+
     let Some(modules) = found.filter(|modules| !modules.is_empty()) else { return Ok(None) };
     let mut users = BTreeMap::new();
     for (module, options) in modules {
@@ -47,6 +48,7 @@ pub(crate) fn users(
             users.insert(user.to_owned(), value);
         }
     }
+
     if users.is_empty() {
         return Err(format!(
             "section {section} names no user; add an option {USER}NAME=\"PASSWORD\""
@@ -72,8 +74,9 @@ fn read_section(
     name: &str,
     properties: &SystemProperties,
 ) -> Result<Vec<Module>, String> {
-    let ended = || format!("section {name} does not end with }};");
+    let ended = || unterminated(name);
     tokens.expect('{', name)?;
+
     let mut modules = Vec::new();
     loop {
         let token = tokens.next()?.ok_or_else(ended)?;
@@ -81,32 +84,50 @@ fn read_section(
             tokens.expect(';', &format!("the '}}' of section {name}"))?;
             return Ok(modules);
         }
+
         let module = token.word(tokens.line)?.to_owned();
         let flag = tokens.next()?.ok_or_else(ended)?;
         let flags = ["required", "requisite", "sufficient", "optional"];
         let line = tokens.line;
-        let is = |known: &&str| flag.word(line).is_ok_and(|word| word.eq_ignore_ascii_case(known));
-        if !flags.iter().any(is) {
+        let is_flag =
+            |known: &&str| flag.word(line).is_ok_and(|word| word.eq_ignore_ascii_case(known));
+        if !flags.iter().any(is_flag) {
             let flags = flags.join(", ");
             return Err(format!("line {line}: {module} must be followed by one of {flags}"));
         }
-        let mut options = Vec::new();
-        loop {
-            match tokens.next()?.ok_or_else(ended)? {
-                Token::Symbol(';') => break,
-                key => {
-                    let key = key.word(tokens.line)?.to_owned();
-                    tokens.expect('=', &key)?;
-                    let value = tokens.next()?.ok_or_else(ended)?;
-                    let line = tokens.line;
-                    let value = properties.expand(value.word(line)?);
-                    let value = value.map_err(|why| format!("line {line}: {key}: {why}"))?;
-                    options.push(LoginOption { line, key, value });
-                }
-            }
-        }
+
+        let options = read_options(tokens, name, properties)?;
         modules.push((module, options));
     }
+}
+
+/// Reads the options of a login module, and the semicolon behind them: `key=value…;`
+fn read_options(
+    tokens: &mut Tokens<'_>,
+    section: &str,
+    properties: &SystemProperties,
+) -> Result<Vec<LoginOption>, String> {
+    let mut options = Vec::new();
+    loop {
+        let token = tokens.next()?.ok_or_else(|| unterminated(section))?;
+        if token == Token::Symbol(';') {
+            return Ok(options);
+        }
+
+        let key = token.word(tokens.line)?.to_owned();
+        tokens.expect('=', &key)?;
+
+        let value = tokens.next()?.ok_or_else(|| unterminated(section))?;
+        let line = tokens.line;
+        let value = properties.expand(value.word(line)?);
+        let value = value.map_err(|why| format!("line {line}: {key}: {why}"))?;
+        options.push(LoginOption { line, key, value });
+    }
+}
+
+/// Returns the message for a file that ends within a section.
+fn unterminated(section: &str) -> String {
+    format!("section {section} does not end with }};")
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -147,16 +168,19 @@ impl Tokens<'_> {
                 Some('\'') => {
                     return Err(format!("line {}: a value must be quoted with \"", self.line));
                 }
-                Some(first) => {
-                    let mut word = String::from(first);
-                    let ends = |c: &char| !c.is_whitespace() && !"{};=\"".contains(*c);
-                    while let Some(c) = self.rest.next_if(ends) {
-                        word.push(c);
-                    }
-                    return Ok(Some(Token::Word(word)));
-                }
+                Some(first) => return Ok(Some(self.unquoted(first))),
             }
         }
+    }
+
+    /// Reads the rest of a word without quotation marks.
+    fn unquoted(&mut self, first: char) -> Token {
+        let mut word = String::from(first);
+        let is_in_word = |c: &char| !c.is_whitespace() && !"{};=\"".contains(*c);
+        while let Some(c) = self.rest.next_if(is_in_word) {
+            word.push(c);
+        }
+        Token::Word(word)
     }
 
     fn expect(&mut self, symbol: char, behind: &str) -> Result<(), String> {
@@ -174,14 +198,16 @@ impl Tokens<'_> {
     }
 
     fn skip_comment(&mut self) -> Result<(), String> {
-        let (first_line, mut before) = (self.line, ' ');
+        let first_line = self.line;
+        let mut previous = ' ';
+        // Skips the `*` that opens the comment, so that `/*/` does not close it.
         self.rest.next();
         for c in self.rest.by_ref() {
             self.line += usize::from(c == '\n');
-            if before == '*' && c == '/' {
+            if previous == '*' && c == '/' {
                 return Ok(());
             }
-            before = c;
+            previous = c;
         }
         Err(format!("line {first_line}: a comment does not end with */"))
     }

@@ -318,6 +318,7 @@ pub(super) fn is_system_property(key: &str) -> bool {
     ];
     const FAMILIES: &[&str] =
         &["server.", "group.", "weight.", "quorum.", "metricsProvider.", "multiAddress."];
+
     !KNOWN.contains(&key) && !FAMILIES.iter().any(|family| key.starts_with(family))
 }
 

@@ -25,12 +25,16 @@ impl RawSettings {
         let properties =
             properties::parse(text).map_err(|error| ConfigError(error.in_file(name)))?;
         let last_lines = last_lines(&properties);
+
         for property in &properties {
-            let (key, value) = (key_of(property), property.value.trim());
+            let key = key_of(property);
+            let value = property.value.trim();
             let place = format!("{name}:{}: {key}", property.line);
             let hint = misreadings::hint(value);
             let shown = shown_value(key, value);
-            let wrong = |allowed: String| ConfigError(format!("{place}={shown}: {allowed}{hint}"));
+            let invalid =
+                |allowed: String| ConfigError(format!("{place}={shown}: {allowed}{hint}"));
+
             let found = keys::find(key);
             if matches!(found, Some(Key::Membership)) {
                 let taken = members.take(&mut self.ensemble.config, property.line, key, value);
@@ -40,18 +44,22 @@ impl RawSettings {
             let is_member = value.parse::<Member>().is_ok();
             if is_member && matches!(found, None | Some(Key::Unread(_))) {
                 let why = "no such key, but the value names a server: the key must be server.N";
-                return Err(wrong(why.to_owned()));
+                return Err(invalid(why.to_owned()));
             }
-            let last = last_lines.get(key).filter(|last| **last != property.line);
-            if let Some(last) = last {
+
+            if let Some(&last) = last_lines.get(key)
+                && last != property.line
+            {
                 let why = format!("line {last} sets this key again, so this line has no effect");
                 notes.push(Note::remark(why).at(&place));
                 continue;
             }
+
             self.note_system_property(key, value);
             self.operators.note_key(key);
-            notes.extend(self.set(&place, found, key, value).map_err(wrong)?);
+            notes.extend(self.set(&place, found, key, value).map_err(invalid)?);
         }
+
         let checked = members.check(&self.ensemble.config);
         checked.map_err(|what| ConfigError(format!("{name}:{what}")))?;
         Ok(notes)
@@ -77,18 +85,18 @@ impl RawSettings {
                 }
                 return Ok(note.map(|note| note.at(&format!("{place}={value}"))));
             }
-            Some(Key::Reported(kind, set, settled)) => {
+            Some(Key::Reported(kind, set, behaviour)) => {
                 if let Some(read) = kind.read(value, self.look_up)?.value {
                     set(self, read);
                 }
-                settled.note(value)
+                behaviour.note(value)
             }
             Some(Key::WithoutEffect(kind)) => {
                 kind.read(value, self.look_up)?;
                 let has_choice = !kind.is_fixed();
                 has_choice.then(|| Note::remark("has no effect on this server"))
             }
-            Some(Key::FixedBehaviour(settled)) => settled.note(value),
+            Some(Key::FixedBehaviour(behaviour)) => behaviour.note(value),
             Some(Key::Restricted(protection)) => {
                 protection.check(value)?;
                 protection.note()

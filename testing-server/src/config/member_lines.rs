@@ -67,8 +67,8 @@ impl MemberLines {
         for ((family, id), line) in &self.lines {
             match &**family {
                 "group" => {
-                    let named = config.groups.get(id).into_iter().flatten();
-                    if let Some(unknown) = named.into_iter().find(|sid| !is_member(sid)) {
+                    let mut named = config.groups.get(id).into_iter().flatten();
+                    if let Some(unknown) = named.find(|sid| !is_member(sid)) {
                         return Err(line.wrong(format_args!("there is no {unknown}")));
                     }
                 }

@@ -52,18 +52,19 @@ impl Membership {
     /// - Its number is greater than 254, the maximum that session ids can contain.
     /// - Its certificate or key for connections to other members cannot be used.
     pub(crate) fn over_tcp(ensemble: &Ensemble, spec: &InstanceSpec) -> io::Result<Self> {
-        let wrong = |why: String| io::Error::new(io::ErrorKind::InvalidInput, why);
-        let unknown = || wrong("myid: must be set to this server's number".to_owned());
+        let invalid = |why: String| io::Error::new(io::ErrorKind::InvalidInput, why);
+        let unknown = || invalid("myid: must be set to this server's number".to_owned());
         let my_id = ensemble.my_id.ok_or_else(unknown)?;
         if my_id > 254 {
-            return Err(wrong(format!("myid={my_id}: must be at most 254")));
+            return Err(invalid(format!("myid={my_id}: must be at most 254")));
         }
         let me = Sid(i64::try_from(my_id).unwrap_or(i64::MAX));
-        let mine = ensemble.me();
-        let mine =
-            mine.ok_or_else(|| wrong(format!("myid={my_id}: the ensemble has no server.{my_id}")))?;
+        let Some(member) = ensemble.me() else {
+            return Err(invalid(format!("myid={my_id}: the ensemble has no server.{my_id}")));
+        };
+
         let network = Network::Tcp(TcpPeers {
-            addresses: mine.addresses.clone(),
+            addresses: member.addresses.clone(),
             listen_on_all: ensemble.listen_on_all_addresses,
             sockets: spec.client_sockets.for_other_ports(),
             dial_timeout: Duration::from_millis(ensemble.connection_timeout_ms),
@@ -71,6 +72,7 @@ impl Membership {
             #[cfg(feature = "__tls")]
             security: spec.peer_tls.as_ref().map(PeerTls::security).transpose()?,
         });
+
         let config = ensemble.config.clone();
         let settings = ensemble.peer_settings(&spec.rules);
         Ok(Self {

@@ -398,26 +398,30 @@ impl RawSettings {
     fn config(mut self, name: &str, bytes: &[u8]) -> Result<Config, ConfigError> {
         let text = decode_properties(bytes).map_err(|error| ConfigError(error.in_file(name)))?;
         let places = Places::new(name, &text);
-        let taken = self.take(name, &text)?;
+        let line_notes = self.take(name, &text)?;
+
         // One of these lines may have been meant to set what is missing.
-        let faulty = taken.iter().filter(|note| note.fault().is_some());
+        let faulty = line_notes.iter().filter(|note| note.fault().is_some());
         let faulty: String = faulty.map(|note| format!("\n{note}")).collect();
-        let mut notes: Vec<String> = taken.iter().map(Note::to_string).collect();
-        let wrong = |why: String| ConfigError(places.locate(&why) + &faulty);
-        let mut more = Vec::new();
-        self.resolve_ensemble(&mut more).map_err(wrong)?;
-        more.extend(self.security.read_logins(&self.properties).map_err(wrong)?);
-        more.extend(self.security.note());
-        more.extend(self.operators.notes());
-        notes.extend(more.iter().map(|note| places.locate(note)));
-        let (ensemble, data_dir) = (self.ensemble.clone(), self.data_dir.clone());
-        if data_dir.is_none() {
-            return Err(wrong("dataDir: must be set to a directory".to_owned()));
-        }
+        let mut notes: Vec<String> = line_notes.iter().map(Note::to_string).collect();
+        let invalid = |why: String| ConfigError(places.locate(&why) + &faulty);
+
+        let mut other_notes = Vec::new();
+        self.resolve_ensemble(&mut other_notes).map_err(invalid)?;
+        other_notes.extend(self.security.read_logins(&self.properties).map_err(invalid)?);
+        other_notes.extend(self.security.note());
+        other_notes.extend(self.operators.notes());
+        notes.extend(other_notes.iter().map(|note| places.locate(note)));
+
+        let ensemble = self.ensemble.clone();
+        let Some(data_dir) = self.data_dir.clone() else {
+            return Err(invalid("dataDir: must be set to a directory".to_owned()));
+        };
+
         self.security.set_default_address();
-        let mut spec = self.into_spec().map_err(wrong)?;
+        let mut spec = self.into_spec().map_err(invalid)?;
         spec.follows_system_clock = true;
-        Ok(Config { notes, spec, ensemble, data_dir: data_dir.unwrap_or_default(), places })
+        Ok(Config { notes, spec, ensemble, data_dir, places })
     }
 
     /// Reads this server's number in the ensemble, and checks the settings that depend on the
@@ -471,6 +475,7 @@ impl RawSettings {
             let why = "clientPort: must be set to a port number, or to 0 for any free port";
             return Err(why.to_owned());
         }
+
         let (min, max) = self.session_timeouts()?;
         let ms = Duration::from_millis;
         let mut spec = self
@@ -487,17 +492,21 @@ impl RawSettings {
             // answered.
             spec.words.push_str(",isro");
         }
+
         let mut disk = self.disk;
-        disk.snapshots_kept =
-            disk.purge_interval.map(|_| self.snapshots_kept).or(disk.snapshots_kept);
+        if disk.purge_interval.is_some() {
+            disk.snapshots_kept = Some(self.snapshots_kept);
+        }
         spec.disk = self.data_dir.map(|data_dir| {
             disk.log_dir = self.log_dir.unwrap_or_else(|| data_dir.clone());
             disk.data_dir = data_dir;
             disk
         });
+
         spec.rules.reconfig_enabled = self.ensemble.reconfig_enabled;
         spec.peer_keys = self.ensemble.without_members();
         spec.ensemble = self.ensemble.is_distributed().then(|| self.ensemble.clone());
+
         let spec = self.security.apply(spec, self.client_port.is_some(), &self.properties)?;
         let spec = self.peers.apply(spec)?;
         self.operators.apply(spec)

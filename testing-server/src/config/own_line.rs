@@ -18,11 +18,12 @@ impl RawSettings {
         notes: &mut Vec<String>,
     ) -> Result<(), String> {
         if let Some(role) = self.peer_type.filter(|role| *role != me.role) {
-            let counts = me.role;
+            let own_role = me.role;
             notes.push(format!(
-                "{key}: this line sets the role {counts}, so peerType={role} has no effect"
+                "{key}: this line sets the role {own_role}, so peerType={role} has no effect"
             ));
         }
+
         if let Some((host, port)) = &me.secure_client
             && self.security.secure_port != Some(*port)
         {
@@ -37,15 +38,19 @@ impl RawSettings {
             let why = "has no effect in this line; set secureClientPort";
             notes.push(format!("{key}: the port {port} for TLS {why}={port}"));
         }
+
         let Some((host, port)) = &me.client else { return Ok(()) };
-        if let Some(set) = self.client_port.filter(|set| set != port) {
-            return Err(format!("clientPort={set}: must be {port}, as in the line {key}"));
+        if let Some(configured) = self.client_port.filter(|configured| configured != port) {
+            return Err(format!("clientPort={configured}: must be {port}, as in the line {key}"));
         }
         self.client_port = Some(*port);
+
         let place = format!("{key}: the client address {host}:{port}");
         let found = hosts::listen_address(host, self.look_up);
         let (address, note) = found.map_err(|why| format!("{place}: {why}"))?;
-        notes.extend(note.map(|note| note.at(&place).to_string()));
+        if let Some(note) = note {
+            notes.push(note.at(&place).to_string());
+        }
         self.resolve_client_address(key, address, notes)
     }
 

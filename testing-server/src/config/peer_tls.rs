@@ -94,24 +94,26 @@ impl PeerTlsKeys {
     /// The keys whose values are inconsistent, and what is allowed.
     #[cfg(feature = "__tls")]
     pub(super) fn apply(&self, mut spec: InstanceSpec) -> Result<InstanceSpec, String> {
-        let wants_it = match (self.is_wanted, self.plain_too) {
+        let setting = match (self.is_wanted, self.plain_too) {
             (true, _) => "sslQuorum=true",
             (false, true) => "portUnification=true",
             (false, false) => return Ok(spec),
         };
+
         let tls = self.tls.server_tls(&super::tls::PEERS)?;
         let tls = tls.ok_or_else(|| {
             format!(
-                "{wants_it}: requires ssl.quorum.keyStore.location, a file with the server's \
+                "{setting}: requires ssl.quorum.keyStore.location, a file with the server's \
                  certificate and key"
             )
         })?;
         if tls.trusted.is_none() {
             return Err(format!(
-                "{wants_it}: requires ssl.quorum.trustStore.location, a file with the \
+                "{setting}: requires ssl.quorum.trustStore.location, a file with the \
                  certificate authorities of the other servers"
             ));
         }
+
         let checks_names = self.checks_names.unwrap_or(true);
         spec.peer_tls = Some(crate::io::tls::PeerTls {
             tls,

@@ -208,6 +208,7 @@ impl Security {
         let place = format!("java.security.auth.login.config={}", path.display());
         let bytes = znode::limited_file::read(path).map_err(|error| format!("{place}: {error}"))?;
         let text = decode_utf8(&bytes).map_err(|error| format!("{place}: {error}"))?;
+
         let section = self.logins_section.as_deref().unwrap_or("Server");
         let users = jaas::users(&text, section, properties);
         let Some(users) = users.map_err(|what| format!("{place}: {what}"))? else {
@@ -220,12 +221,13 @@ impl Security {
                 false => Ok(Some(format!("{missing}; the server runs without SASL"))),
             };
         };
+
         let users = users.into_iter().map(|(user, password)| (user, Secret::from(password)));
         self.logins.users = users.collect();
-        if let (Some(password), Some(user)) =
-            (self.super_password.take(), self.logins.users.get_mut("super"))
+        if let Some(password) = self.super_password.take()
+            && let Some(from_file) = self.logins.users.get_mut("super")
         {
-            *user = password;
+            *from_file = password;
         }
         Ok(None)
     }
@@ -243,6 +245,7 @@ impl Security {
         self.sasl_required || self.enforced && self.logins.is_required()
     }
 
+    /// Decides with which schemes clients must authenticate, and checks that these are enabled.
     fn check_enforced(&mut self, has_digest_scheme: bool) -> Result<(), String> {
         let logins = &mut self.logins;
         if self.sasl_required {
@@ -254,16 +257,18 @@ impl Security {
             let why = "requires enforce.auth.schemes to be set, for example to sasl";
             return Err(format!("enforce.auth.enabled=true: {why}"));
         }
-        let known = |scheme: &str| match scheme {
+
+        let is_enabled = |scheme: &str| match scheme {
             "sasl" => logins.scheme,
             "x509" => self.secure_port.is_some() || self.unified,
             "digest" => has_digest_scheme,
             "ip" => true,
             _ => false,
         };
-        let Some(scheme) = logins.enforced.iter().find(|scheme| !known(scheme)) else {
+        let Some(scheme) = logins.enforced.iter().find(|scheme| !is_enabled(scheme)) else {
             return Ok(());
         };
+
         let needed = match scheme.as_str() {
             "sasl" => {
                 "requires authProvider.1=org.apache.zookeeper.server.auth.\

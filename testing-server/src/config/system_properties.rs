@@ -43,11 +43,13 @@ impl SystemProperties {
             let (before, variable) = rest.split_at(start);
             expanded.push_str(before);
             rest = variable;
+
             let is_double = variable.starts_with("${{");
-            let end = if is_double { "}}" } else { "}" };
-            let Some(end) = variable.find(end).map(|at| at + end.len()) else { break };
+            let closing = if is_double { "}}" } else { "}" };
+            let Some(end) = variable.find(closing).map(|at| at + closing.len()) else { break };
             let (variable, behind) = variable.split_at(end);
             rest = behind;
+
             match &variable[2..variable.len() - 1] {
                 _ if is_double => expanded.push_str(variable),
                 "/" => expanded.push('/'),
@@ -63,6 +65,7 @@ impl SystemProperties {
             }
         }
         expanded.push_str(rest);
+
         if expanded.is_empty() && !text.is_empty() {
             let why = "the value is empty, because the system property in ${…} is empty";
             return Err(why.to_owned());
@@ -143,23 +146,28 @@ impl RawSettings {
         if name == "java.net.preferIPv4Stack" {
             self.spec.client_sockets.ipv4_only = value.eq_ignore_ascii_case("true");
         }
-        let bare = name.strip_prefix("zookeeper.").filter(|key| known::is_system_property(key));
-        let Some(key) = bare.or_else(|| known::BARE_PROPERTIES.contains(&name).then_some(name))
-        else {
-            return Ok(());
+
+        let key = match name.strip_prefix("zookeeper.") {
+            Some(key) if known::is_system_property(key) => {
+                self.note_system_property(key, value);
+                key
+            }
+            _ if known::BARE_PROPERTIES.contains(&name) => name,
+            _ => return Ok(()),
         };
-        if bare.is_some() {
-            self.note_system_property(key, value);
-        }
         self.operators.note_key(key);
+
         let found = keys::find(key);
-        // Java programs have many properties, so there is no note about an unknown one.
         let is_known = found.is_some();
         let place = format!("-D{name}");
         let taken = self.set(&place, found, key, value);
         let shown = shown_value(key, value);
         let note = taken.map_err(|allowed| ConfigError(format!("{place}={shown}: {allowed}")))?;
-        self.notes.extend(note.filter(|_| is_known));
+
+        // Java programs have many properties, so there is no note about an unknown one.
+        if is_known {
+            self.notes.extend(note);
+        }
         Ok(())
     }
 

@@ -160,8 +160,9 @@ impl Reading {
 
     /// Adds a note if the text is a number that Java takes for an octal one.
     fn with_note_if_octal(mut self, text: &str) -> Self {
-        let (octal, decimal) = (java_number(text), text.parse::<i64>().ok());
-        if let Some(octal) = octal.filter(|octal| decimal.is_some_and(|number| number != *octal)) {
+        if let Some(octal) = java_number(text)
+            && text.parse::<i64>().is_ok_and(|decimal| decimal != octal)
+        {
             let why = "the number starts with 0, so it is octal, as in Java; its value is";
             let why = format!("{why} {octal}");
             self.note.get_or_insert(Note::remark(why));

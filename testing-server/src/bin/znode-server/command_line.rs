@@ -53,12 +53,14 @@ pub(super) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Req
     if words.iter().any(|word| word == "--help" || word == "-h") {
         return Ok(Request::Help);
     }
+
     let folder = take_folder(&mut words)?;
     let mut words = words.into_iter();
     let Some(first) = words.next() else {
         let why = "a command or a zoo.cfg is missing; `znode-server start` starts a server";
         return Err(why.to_owned());
     };
+
     let request = if let Some((_, command)) = COMMANDS.iter().find(|(name, _)| first == *name) {
         // Scripts pass an empty word if a variable is not set.
         let file = words.next().filter(|file| !file.is_empty());
@@ -79,6 +81,7 @@ pub(super) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Req
             _ => Request::Run(first),
         }
     };
+
     match words.next() {
         None => Ok(request),
         Some(extra) => Err(format!("unexpected argument: {}", extra.to_string_lossy())),

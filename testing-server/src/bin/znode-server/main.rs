@@ -66,14 +66,16 @@ fn main() -> ExitCode {
             Err(invalid_input(format!("{why}\n{help}")))
         }
     };
+
     let code = match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             report(&error.to_string());
-            let usage = error.kind() == io::ErrorKind::InvalidInput;
-            if usage { ExitCode::from(USAGE_CODE) } else { ExitCode::FAILURE }
+            let is_usage_error = error.kind() == io::ErrorKind::InvalidInput;
+            if is_usage_error { ExitCode::from(USAGE_CODE) } else { ExitCode::FAILURE }
         }
     };
+
     log::finish();
     code
 }
@@ -92,7 +94,9 @@ fn answer(request: Request) -> io::Result<()> {
                 return Err(invalid_input(why));
             }
             let config = configured(file)?;
-            config.notes().iter().for_each(|note| report(note));
+            for note in config.notes() {
+                report(note);
+            }
             serve::from_file(&config)
         }
         Request::Control(command, search) => control(command, &search),
@@ -101,15 +105,19 @@ fn answer(request: Request) -> io::Result<()> {
 
 /// Does what `zkServer.sh` does for a command.
 fn control(command: Command, search: &Search) -> io::Result<()> {
-    if let (Command::Stop, Some(pid_file)) = (command, PidFile::named()) {
+    if matches!(command, Command::Stop)
+        && let Some(pid_file) = PidFile::named()
+    {
         // The process number may be enough, so the configuration file need not exist.
         let with_data_dir = search.find().and_then(|file| self::pid_file(&file));
         return control::stop(&with_data_dir.unwrap_or(pid_file));
     }
+
     let file = search.find()?;
     if search.file.as_deref() != Some(file.as_os_str()) {
         report(&format!("using the configuration file {}", file.display()));
     }
+
     match command {
         Command::Start => start(&file, &configured(&file)?),
         Command::StartForeground => {
@@ -139,7 +147,9 @@ fn start(file: &Path, config: &Config) -> io::Result<()> {
 
 fn report_notes(file: &Path, config: &Config) {
     let scripts = config_file::unread_scripts(file);
-    scripts.iter().chain(config.notes()).for_each(|note| report(note));
+    for note in scripts.iter().chain(config.notes()) {
+        report(note);
+    }
 }
 
 /// Returns the PID file of the server that was started with a configuration file. All lines of the

@@ -59,10 +59,12 @@ impl PidFile {
     pub(super) fn running(&self) -> io::Result<Option<u32>> {
         let is_locked = self.is_locked()?;
         if let Some(pid) = self.process()? {
+            // This is `None` if the open files of the process cannot be examined.
             let is_server = match self.is_named {
                 true => has_open(pid, is_lock_file),
                 false => self.is_used_by(pid),
             };
+
             // If the lock file is unknown or was deleted, only the name of the program is left.
             let has_lock = self.data_dir.as_ref().is_some_and(|dir| dir.join(LOCK_FILE).exists());
             let has_name = || (self.is_named || !has_lock) && command_line(pid).contains(PROGRAM);
@@ -74,6 +76,7 @@ impl PidFile {
                 return Err(self.wrong(&format!("cannot tell whether {pid} is a server; {help}")));
             }
         }
+
         match self.data_dir.as_ref().filter(|_| is_locked) {
             Some(dir) => Err(self.wrong(&format!(
                 "does not name the server that uses {}; it may still be starting, or run in \

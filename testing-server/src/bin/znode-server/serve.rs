@@ -74,6 +74,7 @@ async fn serve(spec: InstanceSpec, data_dir: Option<&Path>) -> io::Result<()> {
         Some(_) => Ending::by_signal()?,
         None => Ending::by_signal_or_input()?,
     };
+
     let listens_everywhere =
         spec.plain_address().is_some_and(|address| address.ip().is_unspecified());
     let server = tokio::select! {
@@ -83,10 +84,11 @@ async fn serve(spec: InstanceSpec, data_dir: Option<&Path>) -> io::Result<()> {
             return Ok(());
         }
     };
+
     if listens_everywhere {
         tracing::info!("listening for clients on all addresses of this machine");
     }
-    let _held = data_dir.map(|dir| PidFile::of(dir).hold()).transpose()?;
+    let _pid_file = data_dir.map(|dir| PidFile::of(dir).hold()).transpose()?;
     log_other_ports(&server);
     if data_dir.is_some() && server.admin_address().is_none() {
         tracing::info!(
@@ -95,6 +97,7 @@ async fn serve(spec: InstanceSpec, data_dir: Option<&Path>) -> io::Result<()> {
         );
     }
     print(&format!("{}\n", server.connect_string()))?;
+
     let reason = tokio::select! {
         error = server.failed() => return Err(error),
         reason = ending.wait() => reason,
