@@ -58,7 +58,8 @@ pub(super) fn create_delete() -> Work {
 }
 
 pub(super) fn trigger() -> Work {
-    let (mut watches, mut notified) = (Watches::new(11), Vec::new());
+    let mut watches = Watches::new(11);
+    let mut notified = Vec::new();
     Box::new(move || {
         (0..WATCHERS).for_each(|conn| watches.add(b"/all/node", conn, Modes::DATA));
         notified.clear();
@@ -68,8 +69,11 @@ pub(super) fn trigger() -> Work {
 }
 
 pub(super) fn unwatched() -> Work {
-    let (mut watches, mut notified) = (Watches::new(11), Vec::new());
-    (0..NODES).for_each(|nth| watches.add(path(nth).as_bytes(), 0, Modes::DATA));
+    let mut watches = Watches::new(11);
+    let mut notified = Vec::new();
+    for nth in 0..NODES {
+        watches.add(path(nth).as_bytes(), 0, Modes::DATA);
+    }
     Box::new(move || {
         watches.trigger(b"/few/node", EventType::NodeDataChanged, &mut notified);
         assert!(notified.is_empty());

@@ -293,20 +293,23 @@ impl StoredFile for ModelFile {
     fn write_at(&mut self, at: u64, bytes: &[u8]) -> io::Result<()> {
         let mut state = self.disk.lock();
         let free = state.faults.capacity.map(|max| max.saturating_sub(state.used()));
-        let part = usize::try_from(state.random.below(bytes.len() as u64 + 1)).unwrap_or(0);
+        let len_before_failure =
+            usize::try_from(state.random.below(bytes.len() as u64 + 1)).unwrap_or(0);
         let (fate, content) = self.begin(&mut state)?;
+
         let at = usize::try_from(at).map_err(|_| io::ErrorKind::FileTooLarge)?;
-        let more =
+        let growth =
             (at + bytes.len()).saturating_sub(usize::try_from(content.written()).unwrap_or(0));
-        let missing =
-            free.map_or(0, |free| more.saturating_sub(usize::try_from(free).unwrap_or(0)));
+        let excess =
+            free.map_or(0, |free| growth.saturating_sub(usize::try_from(free).unwrap_or(0)));
+
         match fate {
-            Fate::Done if missing > 0 => {
-                content.write(at, &bytes[..bytes.len() - missing.min(bytes.len())]);
+            Fate::Done if excess > 0 => {
+                content.write(at, &bytes[..bytes.len() - excess.min(bytes.len())]);
                 Err(io::ErrorKind::StorageFull.into())
             }
             Fate::Fails => {
-                content.write(at, &bytes[..part]);
+                content.write(at, &bytes[..len_before_failure]);
                 Err(device_error())
             }
             fate => {

@@ -41,12 +41,15 @@ pub(super) fn frames(bytes: &[u8]) {
     let has_session = from.byte() % 2 == 1;
     let conn = if has_session { world.connect() } else { world.accept() };
     world.slow_disk = from.byte() % 2 == 1;
-    let (mut fresh, mut rest) = (!has_session, from.0);
+
+    let mut is_first_frame = !has_session;
+    let mut rest = from.0;
     loop {
-        match next(rest, fresh, FRAME_LEN_MAX) {
+        match next(rest, is_first_frame, FRAME_LEN_MAX) {
             Next::Frame(frame, behind) => {
                 world.frame(conn, frame);
-                (fresh, rest) = (false, behind);
+                is_first_frame = false;
+                rest = behind;
             }
             Next::Word(word) => {
                 world.step(Input::FourLetterWord { conn, word, sizes: (0, 0) });
@@ -61,6 +64,7 @@ pub(super) fn frames(bytes: &[u8]) {
             }
         }
     }
+
     world.check();
 }
 
@@ -69,6 +73,7 @@ pub(super) fn requests(bytes: &[u8]) {
     let mut from = Choices(bytes);
     let mut world = World::new();
     let mut clients = [world.connect(), world.connect(), world.connect()];
+
     let mut xid = 0;
     while !from.is_empty() && xid < 200 {
         xid += 1;
@@ -86,12 +91,15 @@ pub(super) fn requests(bytes: &[u8]) {
             }
             kind => one_request(&mut world, clients[index], Xid(xid), kind, &mut from),
         }
+
+        // A new session needs the disk.
         if world.is_closed(clients[index]) {
             world.slow_disk = false;
             world.persist();
             clients[index] = world.connect();
         }
     }
+
     world.check();
 }
 
@@ -100,7 +108,9 @@ fn one_request(world: &mut World, conn: ConnId, xid: Xid, kind: u8, from: &mut C
     let version = Version(i32::from(from.byte() % 5) - 1);
     let len = usize::from(from.byte() % 16);
     let data = Some(from.take(len));
-    let (watch, read) = (version.0 == 0, |watch| ReadRequest { path: path.into(), watch });
+    let watch = version.0 == 0;
+    let read = ReadRequest { path: path.into(), watch };
+
     let frame = match kind {
         0..=3 => {
             let op = from.of(&[OpCode::Create, OpCode::Create2, OpCode::CreateContainer]);
@@ -120,9 +130,9 @@ fn one_request(world: &mut World, conn: ConnId, xid: Xid, kind: u8, from: &mut C
             let acl = acl(from);
             request(xid, OpCode::SetAcl, &SetAclRequest { path: path.into(), acl, version })
         }
-        10 => request(xid, OpCode::GetData, &read(watch)),
-        11 => request(xid, OpCode::Exists, &read(watch)),
-        12 => request(xid, OpCode::GetChildren2, &read(watch)),
+        10 => request(xid, OpCode::GetData, &read),
+        11 => request(xid, OpCode::Exists, &read),
+        12 => request(xid, OpCode::GetChildren2, &read),
         13 => request(xid, OpCode::GetAcl, &PathRequest { path: Some(path.into()) }),
         14 => {
             let mode = i32::from(from.byte() % 3);
@@ -192,13 +202,15 @@ pub(super) fn handshake(bytes: &[u8]) {
     let sessions = world.core.replica.session_views().len();
     let conn = world.accept();
     world.frame(conn, bytes);
-    let answered = world.take(conn);
-    assert_frames_of_handshake(&answered);
-    let asked = Decoder::new(bytes).read::<ConnectRequest<'_>>();
-    if asked.is_err() {
-        assert!(answered.is_empty() && world.is_closed(conn), "an invalid handshake was answered");
+    let reply = world.take(conn);
+    assert_frames_of_handshake(&reply);
+
+    let decoded = Decoder::new(bytes).read::<ConnectRequest<'_>>();
+    if decoded.is_err() {
+        assert!(reply.is_empty() && world.is_closed(conn), "an invalid handshake was answered");
         assert_eq!(world.core.replica.session_views().len(), sessions);
     }
+
     // A client that does not know the password must not be able to take over a session.
     let known = world.core.replica.session_views();
     if let Some(session) = known.first() {
@@ -207,10 +219,12 @@ pub(super) fn handshake(bytes: &[u8]) {
         let password = bytes.get(..16).unwrap_or_default();
         frame.put(&hello(session.id, password));
         world.frame(stranger, &frame);
-        let answer = world.take(stranger);
-        let refused = Decoder::new(answer.get(8..).unwrap_or_default()).read::<i32>();
-        assert_eq!(refused.ok(), Some(0), "a wrong password has opened a session");
+        let reply = world.take(stranger);
+        // The timeout follows the frame's length and the protocol version. Zero means a refusal.
+        let timeout_ms = Decoder::new(reply.get(8..).unwrap_or_default()).read::<i32>();
+        assert_eq!(timeout_ms.ok(), Some(0), "a wrong password has opened a session");
     }
+
     world.check();
 }
 
@@ -229,23 +243,28 @@ pub(super) fn multi(bytes: &[u8]) {
         let create = CreateRequest { path: path.into(), data: Some(b"data"), acl, flags: 0 };
         world.frame(conn, &request(Xid(1), OpCode::Create, &create));
     }
+
     for op in [OpCode::MultiRead, OpCode::Multi] {
         world.take(conn);
-        let (before, len) = (world.digest(), world.core.replica.tree.len());
+        let digest = world.digest();
+        let len = world.core.replica.tree.len();
+
         let mut frame = Vec::new();
         frame.put(&RequestHeader { xid: Xid(2), op: op.code() });
         frame.extend_from_slice(bytes);
         world.frame(conn, &frame);
-        let answer = assert_frames(&world.take(conn));
-        assert_eq!(answer.len(), 1, "the number of replies");
-        if op == OpCode::MultiRead || answer[0].error != ErrorCode::Ok {
+
+        let replies = assert_frames(&world.take(conn));
+        assert_eq!(replies.len(), 1, "the number of replies");
+        if op == OpCode::MultiRead || replies[0].error != ErrorCode::Ok {
             assert_eq!(
                 (world.digest(), world.core.replica.tree.len()),
-                (before, len),
+                (digest, len),
                 "executed in part"
             );
         }
     }
+
     world.check();
 }
 

@@ -42,6 +42,7 @@ pub(super) fn log(bytes: &[u8]) {
     if let Ok(logged) = Logged::read(bytes) {
         replica.replay(&logged);
     }
+
     let Ok(mut reader) = LogReader::new(bytes) else { return };
     loop {
         let before = reader.offset();
@@ -59,6 +60,7 @@ pub(super) fn log(bytes: &[u8]) {
             }
         }
     }
+
     check_snapshot(&mut replica);
 }
 
@@ -68,6 +70,7 @@ pub(super) fn damaged_log(bytes: &[u8]) {
     let mut from = Choices(bytes);
     let is_ours = from.byte() % 2 == 0;
     let count = usize::from(from.byte() % 12);
+
     let mut file = if is_ours { FILE_HEADER } else { PLAIN_HEADER }.to_vec();
     let mut entries = Vec::new();
     for zxid in 0..count {
@@ -78,11 +81,13 @@ pub(super) fn damaged_log(bytes: &[u8]) {
         put_entry(&entry, &mut file);
         entries.push(entry);
     }
+
     let synced = usize::from(from.byte()) * file.len() / 255;
     if is_ours {
         put_mark(synced as u64, &mut file);
     }
     file.resize(file.len() + from.number() % 5000, 0);
+
     damage(&mut file, &mut from);
     let Ok(mut reader) = LogReader::new(&file) else { return };
     for entry in &entries {
@@ -99,7 +104,9 @@ pub(super) fn damaged_log(bytes: &[u8]) {
 /// might match by chance.
 fn damage(file: &mut Vec<u8>, from: &mut Choices<'_>) {
     for _ in 0..2 {
-        let (kind, at, byte) = (from.byte() % 4, from.number() % file.len().max(1), from.byte());
+        let kind = from.byte() % 4;
+        let at = from.number() % file.len().max(1);
+        let byte = from.byte();
         match kind {
             1 => file.truncate(at),
             2 if at < file.len() => file[at] ^= byte,

@@ -59,8 +59,14 @@ impl Peer {
             Zxid::ZERO,
         ));
         core.peer = Some(Box::new(peer));
-        let (now, out) = (Moment::START, Outbox::default());
-        let mut peer = Self { core, now, out, halted: false, closed: Vec::new() };
+
+        let mut peer = Self {
+            core,
+            now: Moment::START,
+            out: Outbox::default(),
+            halted: false,
+            closed: Vec::new(),
+        };
         peer.step(Input::Restart);
         peer
     }
@@ -83,7 +89,8 @@ impl Peer {
     }
 
     fn answer(&mut self, output: Output) {
-        let (now, out) = (self.now, &mut self.out);
+        let now = self.now;
+        let out = &mut self.out;
         match output {
             // The learner never receives the whole snapshot, so it stays in progress.
             Output::Send { .. }
@@ -159,6 +166,7 @@ impl Peer {
             }
             self.now += Duration::from_millis(1);
         }
+
         self.step(Input::LinkClosed { link: QUORUM });
     }
 
@@ -232,21 +240,27 @@ pub(super) fn election(bytes: &[u8]) {
     if !greets {
         peer.step(Input::LinkMessage { link: ELECTION, bytes: &greeting() });
     }
-    let (mut is_greeting, mut rest) = (greets, from.0);
+
+    let mut is_greeting = greets;
+    let mut rest = from.0;
     while let mesh::Next::Message(range, used) = mesh::next(rest, is_greeting) {
+        // A vote must survive being encoded and decoded again.
         if !is_greeting && let Ok(read) = Notification::read(&rest[range.clone()]) {
             let mut again = Vec::new();
             Notification::put(&read.ballot, "", &mut again);
             let again = Notification::read(&again).expect("a written notification can be read");
             assert_eq!(again.ballot.vote, read.ballot.vote);
         }
+
         peer.step(Input::LinkMessage { link: ELECTION, bytes: &rest[range] });
-        (is_greeting, rest) = (false, &rest[used..]);
+        is_greeting = false;
+        rest = &rest[used..];
         if peer.closed.contains(&ELECTION) {
             break;
         }
         peer.pass(Duration::from_millis(50));
     }
+
     peer.check();
 }
 
@@ -292,7 +306,9 @@ pub(super) fn packets(bytes: &[u8]) {
 /// cannot be a packet.
 fn split(bytes: &[u8], step: usize) -> (Vec<Range<usize>>, bool) {
     let mut reader = stream::Reader::default();
-    let (mut found, mut start, mut end) = (Vec::new(), 0, 0);
+    let mut found = Vec::new();
+    let mut start = 0;
+    let mut end = 0;
     loop {
         match reader.next(&bytes[start..end]) {
             stream::Next::Packet(range) => {

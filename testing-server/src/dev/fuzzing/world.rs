@@ -65,6 +65,7 @@ impl World {
 
     pub(super) fn step(&mut self, input: Input<'_>) {
         self.core.step(self.now, input, &mut self.out);
+
         let mut appended = false;
         for output in self.out.outputs() {
             match output {
@@ -81,9 +82,12 @@ impl World {
             }
         }
         self.out.clear();
-        if let Some(conn) = self.received.keys().copied().find(|conn| {
+
+        // These clients read their replies at once.
+        let congested = self.received.keys().copied().find(|conn| {
             self.out.is_congested(*conn) && self.core.replica.connections.get(*conn).is_some()
-        }) {
+        });
+        if let Some(conn) = congested {
             self.step(Input::Written { conn, unsent: 0 });
         }
         if appended && !self.slow_disk {

@@ -75,7 +75,8 @@ impl Client {
         oracle: &Oracle,
     ) -> Vec<u8> {
         self.at = Some(at);
-        (self.is_open, self.last_received) = (false, now);
+        self.is_open = false;
+        self.last_received = now;
         self.asked.clear();
         self.buffer.clear();
         self.watches.clear();
@@ -198,12 +199,15 @@ impl Client {
             assert!(self.watches.remove(&*event.path).is_some(), "an event without a watch");
             return;
         }
+
         let (expected, asked) = self.asked.pop_front().expect("an unexpected reply");
         assert_eq!(header.xid, expected, "the reply belongs to another request");
         self.answered += 1;
+        // Such a reply has no zxid to check.
         if asked == ExpectedReply::Credentials {
             return assert_eq!(header.error, ErrorCode::Ok, "credentials were refused");
         }
+
         assert!(header.zxid >= self.seen, "zxid went back from {} to {}", self.seen, header.zxid);
         assert!(
             asked != ExpectedReply::Write || header.zxid > self.seen,
@@ -214,6 +218,7 @@ impl Client {
             let has_changed = oracle.has_changed(path, *since, header.zxid);
             assert!(!has_changed, "a reply has overtaken the event of {path}");
         }
+
         match asked {
             ExpectedReply::Write if header.error == ErrorCode::Ok => oracle.record_ack(header.zxid),
             ExpectedReply::Sync { floor } => self.read_floor = floor,
@@ -228,6 +233,7 @@ impl Client {
                     header.zxid,
                     self.read_floor
                 );
+
                 let found = match header.error {
                     ErrorCode::NoNode => None,
                     ErrorCode::Ok => {
@@ -236,6 +242,7 @@ impl Client {
                     }
                     other => panic!("unexpected error of a read: {other:?}"),
                 };
+
                 let expected = oracle.data(&path, header.zxid);
                 assert_eq!(found.as_ref(), expected, "{path} at {}", header.zxid);
                 if watch && found.is_some() {

@@ -101,7 +101,9 @@ impl Disk {
     /// Returns the configuration on the disk, or `initial` if none was saved.
     pub(super) fn quorums(&self, initial: &QuorumConfig) -> Quorums {
         let mut quorums = Quorums::new(self.committed.as_ref().unwrap_or(initial).clone());
-        self.next.iter().for_each(|next| _ = quorums.record_proposed(next.clone()));
+        if let Some(next) = &self.next {
+            _ = quorums.record_proposed(next.clone());
+        }
         quorums
     }
 

@@ -16,16 +16,19 @@ impl World {
         if self.now >= self.faults_until {
             return self.end_faults();
         }
+
         let pause = self.random.between(20, 900);
         self.at(Duration::from_millis(pause), Event::Fault);
+
         let server = self.random.below(self.servers.len());
         let other = self.random.below(self.servers.len());
-        let what = self.random.below(if self.reconfigures { 19 } else { 14 });
+        let kind = self.random.below(if self.reconfigures { 19 } else { 14 });
         if self.transcript {
             let at = self.now.as_nanos() / 1000;
-            println!("{at:>9} fault {what} of {server} and {other}");
+            println!("{at:>9} fault {kind} of {server} and {other}");
         }
-        match what {
+
+        match kind {
             0..=2 => self.kill(server),
             3..=5 => self.revive(server),
             6 => self.servers[server].is_paused = self.servers[server].core.is_some(),
@@ -39,7 +42,9 @@ impl World {
             10 => self.heal(),
             11 => self.reset(server, other),
             12 if self.random.once_in(4) => {
-                (0..self.servers.len()).for_each(|server| self.kill(server));
+                for server in 0..self.servers.len() {
+                    self.kill(server);
+                }
             }
             12 => self.snapshot(server),
             13 => self.expire_random_session(),
@@ -59,8 +64,9 @@ impl World {
         }
         let pause = self.random.between(1, 100);
         self.at(Duration::from_millis(pause), Event::Stall);
-        let (from, to) =
-            (self.random.below(self.servers.len()), self.random.below(self.servers.len()));
+
+        let from = self.random.below(self.servers.len());
+        let to = self.random.below(self.servers.len());
         if from != to && !self.cut.contains_key(&(from, to)) {
             self.cut.insert((from, to), Vec::new());
             let lasts = self.random.between(1, 200);
@@ -86,15 +92,15 @@ impl World {
             format!("{sid}={}", member(sid, role, port))
         };
         let leaves = |server: usize| (server + 1).to_string();
+
         let (joining, leaving) = match self.random.below(5) {
             0 => (joins(server), String::new()),
             1 => (String::new(), leaves(server)),
             2 => (joins(server), leaves(other)),
             3 => (format!("{},{}", joins(server), joins(other)), String::new()),
             _ => {
-                let all: Vec<usize> = (0..self.servers.len()).collect();
                 let (join, leave): (Vec<usize>, Vec<usize>) =
-                    all.into_iter().partition(|_| !self.random.once_in(3));
+                    (0..self.servers.len()).partition(|_| !self.random.once_in(3));
                 let join: Vec<String> = join.into_iter().map(joins).collect();
                 let leave: Vec<String> = leave.into_iter().map(leaves).collect();
                 (join.join(","), leave.join(","))
@@ -106,10 +112,11 @@ impl World {
             new_members: None,
             current_config_id: -1,
         };
+
         for server in 0..self.servers.len() {
             let this = &self.servers[server];
-            let decides = this.core.as_ref().is_some_and(ServerCore::is_ordering_writes);
-            if decides && !this.is_paused {
+            let is_leader = this.core.as_ref().is_some_and(ServerCore::is_ordering_writes);
+            if is_leader && !this.is_paused {
                 // The leader may refuse the request.
                 let _ = self.ask_reconfiguration(server, &request);
             }
@@ -181,7 +188,8 @@ impl World {
             && core.is_serving()
             && this.disk.waiting.is_empty()
         {
-            let (zxid, bytes) = (core.replica.last_processed, core.replica.snapshot());
+            let zxid = core.replica.last_processed;
+            let bytes = core.replica.snapshot();
             this.disk.save(zxid, bytes.into());
             this.disk.purge();
         }

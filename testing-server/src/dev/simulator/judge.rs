@@ -18,23 +18,27 @@ impl World {
         let epochs = self.servers[server].disk.epochs;
         let is_accepted = epochs.accepted >= epochs.current;
         assert!(is_accepted, "the current epoch was never accepted: {epochs:?}");
+
         if let Role::Leading(leader) = &peer.role
             && leader.phase == Leading::Broadcast
         {
             self.oracle.record_leader(leader.epoch, server);
         }
         self.oracle.record_config(&peer.state.quorums.committed);
-        let (is_serving, last) = (peer.is_serving(), core.replica.last_processed);
+
+        let is_serving = peer.is_serving();
+        let last = core.replica.last_processed;
         let started = is_serving && !self.servers[server].was_serving;
         self.servers[server].was_serving = is_serving;
         self.servers[server].terms += u32::from(started);
-        let at = self.servers[server].applied;
+
+        let applied_before = self.servers[server].applied;
         // When a server begins to serve, all its transactions are committed, including those that
         // it read from its own log.
-        let mut fresh: Vec<Entry> = if started && !self.in_memory {
-            let before = self.oracle.index(last);
-            let behind = self.committed_at(before.min(at));
-            let log = self.servers[server].disk.after(behind);
+        let from_log: Vec<Entry> = if started && !self.in_memory {
+            let last_index = self.oracle.index(last);
+            let last_checked = self.committed_at(last_index.min(applied_before));
+            let log = self.servers[server].disk.after(last_checked);
             log.filter(|entry| entry.zxid <= last).cloned().collect()
         } else {
             Vec::new()
@@ -42,17 +46,16 @@ impl World {
         let core = self.servers[server].core.as_mut();
         let Some(peer) = core.and_then(|core| core.peer.as_deref_mut()) else { return };
         let applied = std::mem::take(&mut peer.state.history.fresh);
-        let mut index = at;
-        if fresh.is_empty() {
-            fresh = applied;
+
+        let (first_index, entries) = if from_log.is_empty() {
+            (applied_before, applied)
         } else {
-            index = self.oracle.index(self.before(&fresh));
-        }
-        for entry in fresh {
+            (self.oracle.index(self.before(&from_log)), from_log)
+        };
+        for (index, entry) in (first_index..).zip(entries) {
             if self.oracle.applies(index, &entry) {
                 self.is_durable(entry.zxid);
             }
-            index += 1;
         }
         self.servers[server].applied = self.oracle.index(last);
     }

@@ -156,7 +156,8 @@ impl LostWrites {
 
     fn write_own_node(&mut self, session: SessionId) -> Request {
         let write = self.write(session, Kind::Data);
-        let (own, data) = (self.own_node(), write.data.clone());
+        let own = self.own_node();
+        let data = write.data.clone();
         if !self.has_own_node {
             return request(Step::Write(write), OpCode::Create, &create(&own, &data, 0));
         }

@@ -42,13 +42,17 @@ impl Fixture {
         let layout = Layout::voters(participants);
         let mut world = World::quiet(&layout);
         let servers = world.servers.len();
-        (0..servers).for_each(|server| world.start(server));
+        for server in 0..servers {
+            world.start(server);
+        }
         settle(&mut world);
-        let decides = |server: &usize| core(&world, *server).is_ordering_writes() == of_leader;
-        let server = (0..servers).find(decides).expect("the ensemble has a leader and followers");
+
+        let has_role = |server: &usize| core(&world, *server).is_ordering_writes() == of_leader;
+        let server = (0..servers).find(has_role).expect("the ensemble has a leader and followers");
         let conn = world.servers[server].open();
         let epoch = core(&world, server).epoch();
         let mut fixture = Self { world, server, conn, epoch, xid: 0 };
+
         fixture.input(Input::Accepted { conn, peer: SocketAddr::from(([127, 0, 0, 1], 7)) });
         let mut hello = Vec::new();
         hello.put(&ConnectRequest {

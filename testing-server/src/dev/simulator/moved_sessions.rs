@@ -67,7 +67,8 @@ impl Ensemble {
     /// opens one.
     fn start_connecting(&mut self, server: usize) -> ClientConn {
         let conn = self.world.accept_client(server, 0);
-        let (session_id, password) = (self.session, password(self.session));
+        let session_id = self.session;
+        let password = password(self.session);
         let hello = ConnectRequest {
             protocol_version: 0,
             last_zxid_seen: Zxid::ZERO,

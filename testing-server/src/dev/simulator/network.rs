@@ -66,6 +66,7 @@ impl World {
     fn arrive_at_server(&mut self, server: usize, conn: ConnId, bytes: &[u8]) {
         let Some(wire) = self.servers[server].ends.get_mut(&conn) else { return };
         let kind = wire.kind;
+        // No bytes mean that the other end has closed the connection.
         if bytes.is_empty() {
             self.servers[server].ends.remove(&conn);
             let input = match kind {
@@ -74,19 +75,24 @@ impl World {
             };
             return self.input(server, input);
         }
+
         wire.buffer.extend_from_slice(bytes);
         loop {
+            // The server may have closed the connection because of the previous frame.
             let Some(wire) = self.servers[server].ends.get_mut(&conn) else { return };
             let Some((used, frame, is_snapshot)) = wire.next() else { return };
             wire.buffer.drain(..used);
-            let greets = std::mem::take(&mut wire.is_greeting);
+            let is_greeting = std::mem::take(&mut wire.is_greeting);
             let bytes = &frame[..];
-            if let (Some(script), End::Server(from, _), Some(kind)) =
-                (&mut self.script, wire.other, kind)
-                && let Some(said) = transcript::describe(kind, greets, is_snapshot, bytes)
+
+            if let Some(script) = &mut self.script
+                && let End::Server(from, _) = wire.other
+                && let Some(kind) = kind
+                && let Some(text) = transcript::describe(kind, is_greeting, is_snapshot, bytes)
             {
-                script.push(format!("{} -> {}: {said}", from + 1, server + 1));
+                script.push(format!("{} -> {}: {text}", from + 1, server + 1));
             }
+
             let input = match kind {
                 None => Input::Frame { conn, bytes },
                 Some(LinkKind::Election) => Input::LinkMessage { link: conn, bytes },
@@ -108,16 +114,18 @@ impl World {
         if this.incarnation != incarnation || this.core.is_none() {
             return;
         }
+
         let to = Sid(i64::try_from(target + 1).expect("few servers"));
         let other = &self.servers[target];
         let is_open = kind == LinkKind::Election || other.is_listening;
-        let is_cut = [(server, target), (target, server)]
-            .iter()
-            .any(|direction| self.cut.contains_key(direction));
+        let is_cut =
+            self.cut.contains_key(&(server, target)) || self.cut.contains_key(&(target, server));
         if is_cut || !is_open || other.core.is_none() || other.is_paused {
             return self.input(server, Input::LinkDialed { kind, to, link: None });
         }
-        let (link, peer) = (self.servers[server].open(), self.servers[target].open());
+
+        let link = self.servers[server].open();
+        let peer = self.servers[target].open();
         let wire = |other, is_greeting| Wire {
             other,
             kind: Some(kind),
@@ -128,10 +136,12 @@ impl World {
         self.servers[server].ends.insert(link, wire(End::Server(target, peer), false));
         let greets = kind == LinkKind::Election;
         self.servers[target].ends.insert(peer, wire(End::Server(server, link), greets));
+
         self.input(target, Input::LinkAccepted { link: peer, kind });
         self.input(server, Input::LinkDialed { kind, to, link: Some(link) });
     }
 
+    /// Lets a client take its next step, and schedules the one after it.
     pub(super) fn client(&mut self, client: usize) {
         let (pause, gives_up) = match &mut self.clients[client].lost_writes {
             Some(lost_writes) => (lost_writes.pause(), lost_writes.gives_up()),
@@ -142,9 +152,11 @@ impl World {
             }
         };
         self.at(pause, Event::Client(client));
+
         let now = self.now;
-        if let Some(since) =
-            self.clients[client].waiting_since().filter(|at| *at > self.recovered_at)
+        // Once the ensemble has recovered, each request must get its reply soon.
+        if let Some(since) = self.clients[client].waiting_since()
+            && since > self.recovered_at
         {
             assert!(now.since(since) < Duration::from_secs(1), "a request is never answered");
         }
@@ -154,11 +166,14 @@ impl World {
             self.clients[client].disconnected();
             self.send(End::Client(client), End::Server(server, conn), Vec::new());
         }
+
         let bytes = match self.clients[client].at {
             Some(_) => self.clients[client].ask(now, &self.oracle),
             None => self.connect(client),
         };
-        if let (Some(bytes), Some((server, conn))) = (bytes, self.clients[client].at) {
+        if let Some(bytes) = bytes
+            && let Some((server, conn)) = self.clients[client].at
+        {
             self.send(End::Client(client), End::Server(server, conn), bytes);
         }
     }

@@ -82,7 +82,8 @@ impl Oracle {
 
     /// Records the changes of a committed transaction to the nodes.
     fn record(&mut self, body: &Body<'_>, zxid: Zxid) {
-        let (written, ruled_out) = (&mut self.written, &self.ruled_out);
+        let written = &mut self.written;
+        let ruled_out = &self.ruled_out;
         let mut write = |path: &[u8], data: Option<Bytes>| {
             if let Some(data) = &data {
                 assert!(
@@ -95,6 +96,7 @@ impl Oracle {
             self.nodes.entry(path.to_vec()).or_default().push((zxid, data));
         };
         let copied = |data: Option<&[u8]>| Some(Bytes::copy_from_slice(data.unwrap_or_default()));
+
         match body {
             Body::Create { path, data, .. } => write(path, copied(*data)),
             Body::SetData(txn) => write(txn.path.0, copied(txn.data)),

@@ -125,6 +125,7 @@ impl Requests {
                 _ => requests.extend(self.operation(oracle)),
             }
         }
+
         if self.random.once_in(50) {
             requests.push(Request {
                 asked: ExpectedReply::Close,
@@ -149,12 +150,14 @@ impl Requests {
             let record = CreateRequest { path: path.into(), data, acl, flags };
             Request::new(ExpectedReply::Write, OpCode::Create, &record)
         };
-        vec![match self.random.below(12) {
+
+        let request = match self.random.below(12) {
             0..=3 => {
                 let record = SetDataRequest { path: node.into(), data, version: Version::ANY };
                 Request::new(ExpectedReply::Write, OpCode::SetData, &record)
             }
             4 | 5 => create(node, 0),
+            // The flags mean ephemeral and sequential.
             6 => create(format!("/e{}-", self.client), 3),
             7 => {
                 let record = DeleteRequest { path: node.into(), version: Version::ANY };
@@ -164,6 +167,7 @@ impl Requests {
             8 => return vec![Request::sync(oracle), Request::get(node, false)],
             9 => Request { asked: ExpectedReply::Ping, op: OpCode::Ping, body: Vec::new() },
             _ => Request::get(node, false),
-        }]
+        };
+        vec![request]
     }
 }

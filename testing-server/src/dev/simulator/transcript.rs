@@ -38,7 +38,8 @@ fn notification(bytes: &[u8]) -> String {
         ServerState::Leading => "leading, votes for",
         ServerState::Observing => "observing, votes for",
     };
-    let (leader, round) = (leader.0, ballot.round);
+    let leader = leader.0;
+    let round = ballot.round;
     if ballot.vote == Vote::NONE {
         return format!("{state} no server, round {round}");
     }
@@ -48,7 +49,8 @@ fn notification(bytes: &[u8]) -> String {
 fn snapshot(bytes: &[u8]) -> String {
     match Snapshot::read_body(bytes) {
         Ok(snapshot) => {
-            let (nodes, sessions) = (snapshot.nodes.len(), snapshot.sessions.len());
+            let nodes = snapshot.nodes.len();
+            let sessions = snapshot.sessions.len();
             format!("snapshot with {nodes} nodes and {sessions} sessions")
         }
         Err(damage) => format!("invalid snapshot: {damage}"),
@@ -59,6 +61,7 @@ fn packet(bytes: &[u8]) -> Option<String> {
     let Ok(packet) = Decoder::new(bytes).read::<QuorumPacket<'_>>() else {
         return Some("invalid packet".to_owned());
     };
+
     let data = packet.data.unwrap_or_default();
     let at = zxid_text(packet.zxid);
     Some(match packet.kind {
@@ -76,10 +79,10 @@ fn packet(bytes: &[u8]) -> Option<String> {
             Err(_) => "AckEpoch without an epoch".to_owned(),
         },
         Kind::Proposal | Kind::Inform => {
-            let what = Logged::read(data).map_or(0, |logged| logged.header.kind);
+            let op = Logged::read(data).map_or(0, |logged| logged.header.kind);
             let config = config_of(data).ok().flatten();
             let config = config.map(|config| format!(" to {}", members(&config)));
-            format!("{:?} {at}, {}{}", packet.kind, name(what), config.unwrap_or_default())
+            format!("{:?} {at}, {}{}", packet.kind, name(op), config.unwrap_or_default())
         }
         Kind::Request => match Forwarded::read(&packet) {
             Ok(request) => format!("Request: {}", name(request.info.op)),

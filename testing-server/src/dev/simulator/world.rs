@@ -167,18 +167,21 @@ impl World {
     pub(super) fn new(seed: u64, injected: Option<Bug>) -> Self {
         let mut random = Random::stream(seed, 0);
         let layout = Layout::draw(&mut random);
-        let (clients, timeout_ms) = (layout.clients, layout.timeout_ms);
+        let Layout { clients, timeout_ms, .. } = layout;
         let mut world = Self::empty(&layout, injected, random);
-        let mut habits = Random::stream(seed, 99);
-        if habits.once_in(4) {
+
+        // These choices have their own stream, so they do not shift the other draws of a seed.
+        let mut features = Random::stream(seed, 99);
+        if features.once_in(4) {
             world.local_sessions = LocalSessions::Upgrade;
         }
-        if habits.once_in(4) {
+        if features.once_in(4) {
             world.read_only_after = Some(TICK * 3);
         }
-        if habits.once_in(3) && !layout.in_memory && !layout.reconfigures {
+        if features.once_in(3) && !layout.in_memory && !layout.reconfigures {
             world.losses = Some(Random::stream(seed, 98));
         }
+
         for client in 0..clients {
             let random = Random::stream(seed, 100 + client as u64);
             world.clients.push(Client::new(Requests::with_pipelines(client, random), timeout_ms));
@@ -188,6 +191,7 @@ impl World {
             world.servers[server].skew = skew;
             world.start(server);
         }
+
         for client in 0..world.clients.len() {
             let at = world.random.between(0, 300);
             world.at(Duration::from_millis(at), Event::Client(client));
@@ -209,14 +213,15 @@ impl World {
     }
 
     fn empty(layout: &Layout, injected: Option<Bug>, random: Random) -> Self {
-        let count = layout.participants;
-        let members = (1..=count + layout.observers).map(|sid| {
-            let role = if sid > count { Role::Observer } else { Role::Participant };
+        let participants = layout.participants;
+        let members = (1..=participants + layout.observers).map(|sid| {
+            let role = if sid > participants { Role::Observer } else { Role::Participant };
             let sid = Sid(i64::from(sid));
             (sid, member(sid, role, 1))
         });
         let config = QuorumConfig::majority(members.collect());
-        let servers = count + layout.observers + layout.spares;
+
+        let servers = participants + layout.observers + layout.spares;
         Self {
             now: Moment::START,
             servers: (0..servers).map(|_| Server::new()).collect(),
@@ -294,6 +299,7 @@ impl World {
             self.servers[server].missed.push(event);
             return;
         }
+
         match event {
             Event::Tick(server) => {
                 self.servers[server].armed = Moment::NEVER;

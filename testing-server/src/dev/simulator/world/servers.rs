@@ -70,6 +70,7 @@ impl World {
         };
         let node_settings = self.settings(server);
         let initial = self.initial_config(sid);
+
         let this = &mut self.servers[server];
         let core = match this.kept.take() {
             Some(kept) => kept,
@@ -80,9 +81,12 @@ impl World {
                 let quorums = this.disk.quorums(&initial);
                 let mut peer =
                     QuorumPeer::new(PeerState::new(sid, settings, quorums, &initial, epochs, last));
+
                 let (base, logged) = this.disk.recent();
                 let mut applied = CommittedLog::new(base, self.committed_log);
-                logged.into_iter().for_each(|entry| applied.push(entry));
+                for entry in logged {
+                    applied.push(entry);
+                }
                 peer.state.history.set_committed_log(applied);
                 peer.state.injected.bug = self.injected;
                 peer.state.trust_data(!this.disk.is_lost);
@@ -90,6 +94,7 @@ impl World {
                 core
             }
         };
+
         this.applied = self.oracle.index(core.replica.last_processed);
         this.incarnation += 1;
         this.core = Some(core);
@@ -107,15 +112,17 @@ impl World {
         let random = &mut self.random;
         let this = &mut self.servers[server];
         let Some(core) = this.core.take() else { return };
+
         if in_memory {
             this.kept = Some(core);
         } else {
             this.disk.crash(random);
-            let is_drawn = self.losses.as_mut().is_some_and(|losses| losses.once_in(4));
-            if is_drawn && self.may_lose(server) {
+            let loses_disk = self.losses.as_mut().is_some_and(|losses| losses.once_in(4));
+            if loses_disk && self.may_lose(server) {
                 self.servers[server].disk.lose();
             }
         }
+
         let this = &mut self.servers[server];
         this.is_listening = false;
         this.is_paused = false;
@@ -203,6 +210,7 @@ impl World {
                     while more == Some(true) {
                         more = core.replica.learner_snapshot_piece(*conn, PIECE_LEN, &mut bytes);
                     }
+
                     bytes.extend_from_slice(out.bytes(&(*after..range.end)));
                     // Without its snapshot, the learner is lost, and its connection is closed next.
                     if let Some(wire) = this.ends.get(conn)
@@ -262,28 +270,36 @@ impl World {
         if self.servers[server].incarnation != incarnation || self.servers[server].core.is_none() {
             return;
         }
+
         let Some(write) = self.servers[server].disk.complete() else { return };
         if !self.servers[server].disk.waiting.is_empty() && !self.in_memory {
             let after = Duration::from_micros(self.random.between(1, self.disk_us * 2));
             self.at(after, Event::DiskDone(server, incarnation));
         }
+
         match write {
             Write::Append(entry) => self.input(server, Input::Persisted(entry.zxid)),
             Write::Epoch(kind, epoch) => self.input(server, Input::EpochSaved { kind, epoch }),
             Write::Config(..) | Write::Snapshot(..) | Write::Truncate(_) => {}
-            Write::Reload(zxid) => {
-                let (now, settings) = (self.local(server), self.settings(server));
-                let this = &mut self.servers[server];
-                let is_there = !self.in_memory && this.disk.is_truncated(zxid);
-                let restored = is_there.then(|| this.disk.load(&settings).0);
-                let Some(core) = &mut this.core else { return };
-                let mut out = Outbox::default();
-                core.reloaded(now, restored, &mut out);
-                this.applied = self.oracle.index(core.replica.last_processed);
-                self.carry_out(server, &out);
-                self.arm(server);
-            }
+            Write::Reload(zxid) => self.reload(server, zxid),
         }
+    }
+
+    /// Gives a server the data of its disk, if the disk could be truncated at `zxid`.
+    fn reload(&mut self, server: usize, zxid: Zxid) {
+        let now = self.local(server);
+        let settings = self.settings(server);
+        let this = &mut self.servers[server];
+        let is_truncated = !self.in_memory && this.disk.is_truncated(zxid);
+        let restored = is_truncated.then(|| this.disk.load(&settings).0);
+
+        let Some(core) = &mut this.core else { return };
+        let mut out = Outbox::default();
+        core.reloaded(now, restored, &mut out);
+        this.applied = self.oracle.index(core.replica.last_processed);
+
+        self.carry_out(server, &out);
+        self.arm(server);
     }
 }
 
@@ -297,9 +313,11 @@ fn describe(core: &ServerCore) -> String {
             format!("learns from {} {:?}", learner.leader, learner.phase)
         }
     };
-    let (last, committed) = (peer.state.history.last_logged(), peer.state.history.committed);
-    let (processed, epochs) = (core.replica.last_processed, peer.state.epochs);
-    let Epochs { accepted, current } = epochs;
+
+    let last = peer.state.history.last_logged();
+    let committed = peer.state.history.committed;
+    let processed = core.replica.last_processed;
+    let Epochs { accepted, current } = peer.state.epochs;
     format!(
         "{role}; logged {last} decided {committed} done {processed} epochs {accepted}/{current}"
     )
