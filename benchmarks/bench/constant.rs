@@ -48,6 +48,7 @@ fn serve(mut stream: TcpStream, data: &[u8], log: Option<&GroupCommit>) -> io::R
     let mut chunk = vec![0; READ_LEN];
     let mut replies = Vec::new();
     let mut has_session = false;
+
     loop {
         let len = stream.read(&mut chunk)?;
         if len == 0 {
@@ -57,6 +58,7 @@ fn serve(mut stream: TcpStream, data: &[u8], log: Option<&GroupCommit>) -> io::R
             let synced = log.append(&chunk[..len]);
             synced.inspect_err(|error| eprintln!("cannot sync the requests: {error}"))?;
         }
+
         unread.extend_from_slice(&chunk[..len]);
         let mut rest = &unread[..];
         while let Some(frame) = next_frame(&mut rest) {
@@ -69,6 +71,7 @@ fn serve(mut stream: TcpStream, data: &[u8], log: Option<&GroupCommit>) -> io::R
         }
         let taken = unread.len() - rest.len();
         unread.drain(..taken);
+
         stream.write_all(&replies)?;
         replies.clear();
     }

@@ -26,10 +26,12 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 pub(crate) async fn start(options: &Options) -> Result<Figures, Error> {
     let mut counted = Counted::empty()?;
     let mut resident = f64::NAN;
-    let (before, all_began) = (Used::by_now(options), Instant::now());
+    let before = Used::by_now(options);
+    let run_began = Instant::now();
     let mut spent = Duration::ZERO;
     for number in 1..=STARTS_MAX {
-        let (resident_before, began) = (resident_mib(), Instant::now());
+        let resident_before = resident_mib();
+        let began = Instant::now();
         let server = TestingServer::start().await?;
         let _client = first_write(&server.connect_string()).await?;
         let took = began.elapsed();
@@ -39,8 +41,8 @@ pub(crate) async fn start(options: &Options) -> Result<Figures, Error> {
 
         spent += took;
         counted.note(took)?;
-        tokio::time::sleep_until(all_began + options.measured() * number / STARTS_MAX).await;
-        if all_began.elapsed() >= options.measured() {
+        tokio::time::sleep_until(run_began + options.measured() * number / STARTS_MAX).await;
+        if run_began.elapsed() >= options.measured() {
             break;
         }
     }
@@ -62,9 +64,11 @@ pub(crate) async fn fail_over(options: &Options) -> Result<Figures, Error> {
     let cluster = TestingCluster::start(VOTERS).await?;
     let client = first_write(&cluster.connect_string()).await?;
     let session = client.session_id();
+
     let mut counted = Counted::empty()?;
     let mut waited = Duration::ZERO;
-    let (before, began) = (Used::by_now(options), Instant::now());
+    let before = Used::by_now(options);
+    let began = Instant::now();
     while began.elapsed() < options.measured() {
         let leader = cluster.leader().await;
         let killed = Instant::now();
@@ -72,9 +76,11 @@ pub(crate) async fn fail_over(options: &Options) -> Result<Figures, Error> {
         write(&client).await?;
         waited += killed.elapsed();
         counted.note(killed.elapsed())?;
+
         cluster.restart(leader).await?;
         cluster.await_converged().await;
     }
+
     if client.session_id() != session {
         return Err("the session was replaced".into());
     }

@@ -44,8 +44,8 @@ impl GroupCommit {
     pub(crate) fn start(directory: &Path) -> io::Result<Self> {
         let file = create_log(directory)?;
         let log = Log { directory: directory.to_owned(), file, len: 0, batch: Vec::new() };
-        let (received, log) = (Vec::new(), Some(log));
-        let state = State { received, begun: 0, done: 0, log, has_failed: false };
+        let state =
+            State { received: Vec::new(), begun: 0, done: 0, log: Some(log), has_failed: false };
         Ok(Self { state: Mutex::new(state), synced: Condvar::new() })
     }
 
@@ -55,18 +55,23 @@ impl GroupCommit {
         state.received.extend_from_slice(bytes);
         // The next sync to begin includes these bytes.
         let needed = state.begun + 1;
+
         while state.done < needed {
             if state.has_failed {
                 return Err(io::Error::other("an earlier sync has failed"));
             }
+            // The thread that takes the log syncs for all. The others wait for it.
             let Some(mut log) = state.log.take() else {
                 state = self.synced.wait(state).unwrap_or_else(PoisonError::into_inner);
                 continue;
             };
+
+            // Other threads can add their bytes during the sync.
             mem::swap(&mut state.received, &mut log.batch);
             state.begun += 1;
             drop(state);
             let synced = log.sync();
+
             state = self.lock();
             if synced.is_ok() {
                 state.done = state.begun;

@@ -34,17 +34,20 @@ impl Table {
         let is_known =
             |figure: &Figure| self.rows.iter().any(|(_, rounds)| median(rounds, *figure).is_some());
         let figures: Vec<Figure> = Figure::ALL.into_iter().filter(is_known).collect();
+
         print!("{:<24}", "server");
         for figure in &figures {
             print!(" {:>12}", figure.unit());
         }
         println!(" {:>8}", "ratio");
+
         let per_second = |rounds: &[Figures]| median(rounds, Figure::PerSecond).unwrap_or(f64::NAN);
         let reference = self.rows.last().map_or(f64::NAN, |(_, last)| per_second(last));
         for (name, rounds) in &self.rows {
             print!("{name:<24}");
             for figure in &figures {
-                let (width, digits) = (figure.unit().chars().count().max(12), figure.digits());
+                let width = figure.unit().chars().count().max(12);
+                let digits = figure.digits();
                 match median(rounds, *figure) {
                     Some(value) => print!(" {value:>width$.digits$}"),
                     None => print!(" {:>width$}", ""),
@@ -57,7 +60,8 @@ impl Table {
     fn print_json(&self) {
         for (name, rounds) in &self.rows {
             let figures = Figure::ALL.into_iter().filter_map(|figure| {
-                let (key, digits) = (figure.key(), figure.digits());
+                let key = figure.key();
+                let digits = figure.digits();
                 Some(format!(",\"{key}\":{:.digits$}", median(rounds, figure)?))
             });
             let figures: String = figures.collect();

@@ -66,19 +66,22 @@ pub(crate) async fn run(
             tasks.spawn(load.run_in_order(span, options.depth.max(1)));
         }
     }
+
     if let Some(rate) = options.rate {
-        let each = Duration::try_from_secs_f64(rate.recip())?;
-        thread::spawn(move || schedule_requests(span, each, &schedules));
+        let interval = Duration::try_from_secs_f64(rate.recip())?;
+        thread::spawn(move || schedule_requests(span, interval, &schedules));
     }
+
     if !options.allocations {
         return span.measure(options, tasks).await;
     }
+
     live::start();
     let before = answered(sessions);
     let figures = span.measure(options, tasks).await?;
     #[expect(clippy::cast_precision_loss, reason = "figures for people")]
-    let each = live::allocations() as f64 / (answered(sessions) - before) as f64;
-    Ok(figures.with(Figure::Allocations, each))
+    let per_request = live::allocations() as f64 / (answered(sessions) - before) as f64;
+    Ok(figures.with(Figure::Allocations, per_request))
 }
 
 /// Notifies one session after the other when a request is due. This uses the system's clock,
@@ -133,7 +136,8 @@ where
     let times = Arc::new(Mutex::new(Times::of(span)?));
     let mut tasks = JoinSet::new();
     for _ in 0..depth {
-        let (times, mut send_next) = (Arc::clone(&times), send_next.clone());
+        let times = Arc::clone(&times);
+        let mut send_next = send_next.clone();
         tasks.spawn(async move {
             loop {
                 let sent = Instant::now();
@@ -144,6 +148,7 @@ where
             }
         });
     }
+
     while let Some(task) = tasks.join_next().await {
         task??;
     }
@@ -164,7 +169,8 @@ where
 {
     let mut times = Times::of(span)?;
     let mut send_next = || {
-        let (sent, reply) = (Instant::now(), send_next());
+        let sent = Instant::now();
+        let reply = send_next();
         async move { reply.await.map(|()| sent) }
     };
     let mut pending: FuturesUnordered<_> = (0..depth).map(|_| send_next()).collect();
@@ -224,6 +230,8 @@ impl Load {
             let Some(due) = due else { break };
             pending.push_back((due, self.send_next()));
         }
+
+        // The schedule has ended, but the requests in flight still count.
         for (sent, request) in pending {
             request.await?;
             times.record_due(sent)?;
@@ -232,7 +240,8 @@ impl Load {
     }
 
     fn send_next(&mut self) -> Request {
-        let (client, path) = (&self.client, &self.path);
+        let client = &self.client;
+        let path = &self.path;
         let number = self.count;
         self.count += 1;
         let set = || Request::Set(client.set_data(path, &self.data, Version::ANY));

@@ -44,16 +44,19 @@ pub(crate) async fn round(
             }
         }
     }
+
     sleep(SHIFT * (1 + round % 6)).await;
     let faults = ensembles.iter().zip(Fault::LASTING).map(async |(ensemble, fault)| {
         let id = ensemble.target_of(fault).await?;
         ensemble.inject(fault, id).await.map(|()| id)
     });
     let failed = try_join_all(faults).await?;
+
     sleep(OBSERVED).await;
     let reports =
         drivers.iter_mut().zip(programs).map(|(driver, program)| report(driver, *program, round));
     let samples = try_join_all(reports).await?.concat();
+
     drop(drivers);
     try_join_all(ensembles.iter().zip(failed).map(|(ensemble, id)| ensemble.restart(id))).await?;
     Ok(samples)

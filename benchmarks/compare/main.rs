@@ -156,6 +156,7 @@ async fn circumstances(options: &Options) -> Result<String, Error> {
     let changes = output("git", &["diff", "--name-only", "HEAD", "--", ":!*.md"]).await?;
     let changes = if changes.is_empty() { "" } else { ", with uncommitted changes" };
     let build = if cfg!(debug_assertions) { ", not optimized" } else { "" };
+
     let load = read(Path::new("/proc/loadavg"))?;
     let load = load.split(' ').next().unwrap_or_default();
     let cores = std::thread::available_parallelism()?;
@@ -165,6 +166,7 @@ async fn circumstances(options: &Options) -> Result<String, Error> {
     let system = output("uname", &["-sr"]).await?;
     let disk = options.disk.to_string_lossy();
     let storage = output("stat", &["--file-system", "--format=%T", &disk]).await?;
+
     let rust = output("rustc", &["--version"]).await?;
     let java = output("java", &["--version"]).await?;
     let java = java.lines().next().unwrap_or_default();
@@ -173,6 +175,7 @@ async fn circumstances(options: &Options) -> Result<String, Error> {
     let apache = jars.rsplit_once("/zookeeper-").and_then(|(_, rest)| rest.strip_suffix("/lib"));
     let apache = apache.ok_or_else(|| format!("{APACHE} has named no version: {jars}"))?;
     let peers = output(PEERS, &["versions"]).await?.replace('\n', ", ");
+
     Ok(format!(
         "at revision {revision}{changes}{build}, on {cores} \
          cores of {model}, with {system} and a load average of {load} at the start. Apache \

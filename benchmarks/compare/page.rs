@@ -148,10 +148,13 @@ pub(crate) fn table(results: &Results, section: Section) -> String {
         format!("| workload | {} | znode is |", names.join(" | ")),
         format!("|{}", "---|".repeat(names.len() + 2)),
     ];
+
     for row in rows(results, section) {
         let cells = section.columns().iter().map(|program| cell(results, row, *program));
         let mut cells: Vec<String> = cells.collect();
-        if let (Workload::Workers(load), Some(delay)) = (row.workload, row.delay) {
+        if let Workload::Workers(load) = row.workload
+            && let Some(delay) = row.delay
+        {
             cells.push(load.limit(delay));
         }
         let verdict = verdict(results, row).map_or("–".to_owned(), |verdict| verdict.to_string());
@@ -244,7 +247,8 @@ pub(crate) fn check(page: &Figures, run: &Figures) -> Result<String, Error> {
         match page.get(key) {
             Some(old) if old.overlaps(*new) => within += usize::from(old.contains(new.median)),
             Some(old) => {
-                let (old, new) = (old.text("on the page"), new.text("now"));
+                let old = old.text("on the page");
+                let new = new.text("now");
                 different += &format!("\n- {row}, {column}: {old}, {new}");
             }
             None => different += &format!("\n- {row}, {column}: not on the page"),

@@ -173,6 +173,7 @@ impl Section {
             Self::TestServers => vec![Start, Failover, Memory],
             Self::Server => vec![ServerReads, ServerWrites],
         };
+
         let mut delays = vec![None];
         if self == Self::Recipes {
             delays.extend(DELAYS.map(Some));
@@ -384,6 +385,7 @@ impl Row {
             Workload::ServerReads => "reads of the server",
             Workload::ServerWrites => "writes of the server",
         };
+
         match (self.workload.section(), self.delay) {
             (_, Some(delay)) => format!("{workload}, {} ms delay", delay.as_millis()),
             (Section::Recipes, None) => format!("{workload}, no delay"),

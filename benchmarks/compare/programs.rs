@@ -106,11 +106,13 @@ pub(crate) async fn build(sections: &[Section]) -> Result<(), Error> {
         }
         output_of(command.args(["build", "--locked", "--profile", profile]).args(programs)).await
     };
+
     // One command for both would give the client features that its users do not have by default.
     build(["-p", "znode-benchmarks", "--bin", "bench", "--bin", "driver"]).await?;
     if sections.iter().any(|section| section.uses_our_server()) {
         build(["-p", "znode-testing", "--features", "program", "--bin", "znode-server"]).await?;
     }
+
     let columns = sections.iter().flat_map(|section| &section.columns()[1..]);
     for peer in BTreeSet::from_iter(columns.filter(|program| **program != Program::Apache)) {
         output_of(Command::new(PEERS).args(["fetch", peer.name()])).await?;

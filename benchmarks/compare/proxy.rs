@@ -30,10 +30,12 @@ pub(crate) fn start(server: SocketAddr, round_trip: Duration) -> io::Result<(Soc
     let traffic = Traffic::default();
     let Traffic { sent, received } = traffic.clone();
     let connect = move |client: io::Result<TcpStream>| {
-        let (client, server) = (client?, TcpStream::connect(server)?);
+        let client = client?;
+        let server = TcpStream::connect(server)?;
         forward(client.try_clone()?, server.try_clone()?, round_trip / 2, Arc::clone(&sent))?;
         forward(server, client, round_trip / 2, Arc::clone(&received))
     };
+
     thread::spawn(move || {
         for error in listener.incoming().filter_map(|client| connect(client).err()) {
             eprintln!("the proxy cannot connect a client to {server}: {error}");
@@ -51,7 +53,8 @@ fn forward(
     bytes: Arc<AtomicUsize>,
 ) -> io::Result<()> {
     to.set_nodelay(true)?;
-    let (sender, waiting) = mpsc::sync_channel(WAITING_MAX);
+    let (sender, receiver) = mpsc::sync_channel(WAITING_MAX);
+
     thread::spawn(move || {
         let mut buffer = [0; READ_LEN];
         while let Ok(len @ 1..) = from.read(&mut buffer) {
@@ -61,8 +64,9 @@ fn forward(
             }
         }
     });
+
     thread::spawn(move || {
-        for (due, bytes) in waiting {
+        for (due, bytes) in receiver {
             thread::sleep(due.saturating_duration_since(Instant::now()));
             if to.write_all(&bytes).is_err() {
                 break;

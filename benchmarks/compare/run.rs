@@ -93,17 +93,20 @@ async fn measure_rounds(
         ensembles: None,
         results: Results::default(),
     };
+
     for delay in DELAYS.into_iter().chain([LONG_DELAY]) {
         let address = proxy::start(apache.address, delay)?.0.to_string();
         let probe = Client::connect(&address).await?;
         run.proxies.insert(delay, (address, probe));
     }
+
     if sections.iter().any(|section| section.needs_warm_apache()) {
         eprintln!("warming up Apache's server");
         for mode in ["get", "set", "create-delete"] {
             load(&apache, mode, 8, WARM_UP_ROUNDS * options.seconds).await?;
         }
     }
+
     for round in 0..options.rounds {
         // New processes have another memory layout, whose effect belongs into the range.
         run.drivers.retain(|(_, program), _| *program == Program::Curator);
@@ -111,6 +114,7 @@ async fn measure_rounds(
         if sections.iter().any(|section| section.uses_our_server()) {
             run.ours = Some(Server::ours(&directory.0).await?);
         }
+
         for row in sections.iter().flat_map(|section| section.rows()) {
             // One contest, deploy or fault gives the results of several rows.
             let rounds = run.results.cells.get(&(row, Program::Znode)).map_or(0, Vec::len);
@@ -260,6 +264,7 @@ impl Run<'_> {
             }
             (values, None)
         };
+
         if !values.iter().all(|value| value.is_finite() && *value > 0.0) {
             return Err(format!("{programs:?} have reported {values:?}").into());
         }
@@ -351,7 +356,8 @@ impl Run<'_> {
 
 /// Returns how many requests a second a server answers to sessions with 64 pending requests each.
 async fn load(server: &Server, mode: &str, sessions: u32, seconds: f64) -> Result<f64, Error> {
-    let (address, sessions) = (server.address.to_string(), sessions.to_string());
+    let address = server.address.to_string();
+    let sessions = sessions.to_string();
     let arguments =
         ["--no-embedded", "--against", &address, "--sessions", &sessions, "--depth", "64"];
     bench(mode, seconds, &arguments, Figure::PerSecond).await
@@ -361,7 +367,8 @@ async fn load(server: &Server, mode: &str, sessions: u32, seconds: f64) -> Resul
 #[expect(clippy::disallowed_methods, reason = "programs may read the clock")]
 async fn round_trip_ms(client: &Client, seconds: f64) -> Result<f64, Error> {
     let end = Instant::now() + Duration::try_from_secs_f64(seconds)?;
-    let (mut total, mut count) = (Duration::ZERO, 0_u32);
+    let mut total = Duration::ZERO;
+    let mut count = 0_u32;
     while count == 0 || Instant::now() < end {
         sleep(PROBE_PAUSE).await;
         let sent = Instant::now();

@@ -73,7 +73,8 @@ impl Server {
 
     /// Returns how many requests the server has received since its start.
     pub(crate) async fn requests(&self) -> Result<f64, Error> {
-        let (mut stream, mut reply) = (TcpStream::connect(self.address).await?, String::new());
+        let mut stream = TcpStream::connect(self.address).await?;
+        let mut reply = String::new();
         stream.write_all(b"srvr").await?;
         stream.read_to_string(&mut reply).await?;
         let count = reply.lines().find_map(|line| line.strip_prefix("Received: ")?.parse().ok());

@@ -30,7 +30,9 @@ impl Completed {
     /// way at the end is completed, and its time counts.
     pub(crate) async fn measure(&mut self, round: &Round) -> Outcome<f64> {
         let clients = try_join_all((0..SESSIONS).map(|_| Client::connect(&round.address))).await?;
-        let (began, mut tasks) = (now(), JoinSet::<Outcome<(usize, u32)>>::new());
+
+        let began = now();
+        let mut tasks = JoinSet::<Outcome<(usize, u32)>>::new();
         let end = began + round.length;
         for (session, client) in clients.iter().enumerate() {
             for handle in vec![Handle::new(client, round)?; round.count] {
@@ -43,12 +45,15 @@ impl Completed {
                 });
             }
         }
+
         *self = Self::default();
         while let Some(task) = tasks.join_next().await {
             let (session, done) = task??;
             self.0[session] += done;
         }
-        let (total, took) = (self.0.iter().sum::<u32>(), began.elapsed());
+        let total = self.0.iter().sum::<u32>();
+        let took = began.elapsed();
+
         if let Handle::Counter(counter) = Handle::new(&clients[0], round)?
             && counter.get().await? != i64::from(total)
         {

@@ -72,12 +72,15 @@ pub(crate) async fn reads<S: Session>(round: &Round) -> Outcome<f64> {
     const BEFORE: u8 = 0;
     const COUNTING: u8 = 1;
     const OVER: u8 = 2;
+
     let session = Arc::new(S::open(&round.address).await?);
     // The tasks read no clock and write to nothing that they share, which would be measured, too.
     let phase = Arc::new(AtomicU8::new(BEFORE));
     let mut tasks = JoinSet::<Outcome<u32>>::new();
     for _ in 0..round.count {
-        let (session, phase, path) = (Arc::clone(&session), Arc::clone(&phase), round.path.clone());
+        let session = Arc::clone(&session);
+        let phase = Arc::clone(&phase);
+        let path = round.path.clone();
         tasks.spawn(async move {
             let mut done = 0;
             loop {
@@ -90,12 +93,14 @@ pub(crate) async fn reads<S: Session>(round: &Round) -> Outcome<f64> {
             }
         });
     }
+
     tokio::time::sleep(RAMP_UP).await;
     phase.store(COUNTING, Ordering::Relaxed);
     let began = now();
     tokio::time::sleep(round.length).await;
     phase.store(OVER, Ordering::Relaxed);
     let took = began.elapsed();
+
     let mut done = 0.0;
     while let Some(task) = tasks.join_next().await {
         done += f64::from(task??);
@@ -106,31 +111,44 @@ pub(crate) async fn reads<S: Session>(round: &Round) -> Outcome<f64> {
 /// Returns the milliseconds from one holder's call of release to the next holder's grant.
 pub(crate) async fn hand_over<L: Locker>(round: &Round) -> Outcome<f64> {
     let sessions = try_join_all((0..round.count).map(|_| L::open(&round.address))).await?;
-    let shared = Arc::new(Mutex::new((Meter::new(round, round.count), None::<Instant>)));
+    let shared = Arc::new(Mutex::new(HandOvers {
+        meter: Meter::new(round, round.count),
+        released_at: None,
+    }));
+
     let mut tasks = JoinSet::<Outcome<()>>::new();
     for session in sessions {
-        let (shared, path) = (Arc::clone(&shared), round.path.clone());
+        let shared = Arc::clone(&shared);
+        let path = round.path.clone();
         tasks.spawn(async move {
             let mut is_over = false;
             while !is_over {
                 let granted = || {
-                    let (meter, released) =
-                        &mut *shared.lock().unwrap_or_else(PoisonError::into_inner);
-                    is_over = meter.is_over();
-                    if let Some(released) = released.filter(|_| !is_over) {
-                        meter.record(released.elapsed());
+                    let mut shared = shared.lock().unwrap_or_else(PoisonError::into_inner);
+                    is_over = shared.meter.is_over();
+                    if !is_over && let Some(released_at) = shared.released_at {
+                        shared.meter.record(released_at.elapsed());
                     }
-                    *released = Some(now());
+                    // The lock is released as soon as this closure returns.
+                    shared.released_at = Some(now());
                 };
                 session.with_lock(&path, granted).await?;
             }
             Ok(())
         });
     }
+
     while let Some(task) = tasks.join_next().await {
         task??;
     }
-    Ok(shared.lock().unwrap_or_else(PoisonError::into_inner).0.mean_ms())
+    Ok(shared.lock().unwrap_or_else(PoisonError::into_inner).meter.mean_ms())
+}
+
+/// What the contenders of [`hand_over`] share.
+struct HandOvers {
+    meter: Meter,
+    /// When the previous holder has called release.
+    released_at: Option<Instant>,
 }
 
 /// Returns the milliseconds from the request for a free lock to its grant.

@@ -104,6 +104,7 @@ impl Driver {
             sasl: None,
             tick: None,
         };
+
         let session = Session::new(Moment::START, config);
         let mut driver = Self { session, out: Outbox::default(), xid: 0, body: Vec::new() };
         driver.step(Input::Tick);
@@ -180,6 +181,7 @@ fn watched() -> Work {
         path: PATH.into(),
     });
     let event = Bytes::from(event);
+
     let mut watcher = 0;
     Box::new(move || {
         watcher += 1;

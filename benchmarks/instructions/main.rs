@@ -47,6 +47,7 @@ fn main() -> Result<ExitCode, Error> {
         work(name, times.parse()?)?;
         return Ok(ExitCode::SUCCESS);
     }
+
     let committed = Figures::read(&options.figures)?;
     let mut found = Figures::default();
     let mut grown = 0;
@@ -55,18 +56,23 @@ fn main() -> Result<ExitCode, Error> {
         let count = count(name, times)?;
         let growth = Growth { committed: committed.of(name), found: count };
         println!("{name:34} {growth}");
-        grown += usize::from(growth.percent().is_none_or(|percent| percent > TOLERATED));
+        if growth.percent().is_none_or(|percent| percent > TOLERATED) {
+            grown += 1;
+        }
         found.note(name, count);
     }
+
     if options.write {
         found.write(&options.figures, &committed, &compiler()?)?;
         return Ok(ExitCode::SUCCESS);
     }
+
     let removed = committed.names().filter(|name| !works().any(|(known, _)| known == *name));
     let removed: Vec<&str> = removed.collect();
     if grown == 0 && removed.is_empty() {
         return Ok(ExitCode::SUCCESS);
     }
+
     eprintln!("{grown} operations grew by more than {TOLERATED} %, or have no committed figure");
     eprintln!("operations with a committed figure that no longer exist: {removed:?}");
     eprintln!(
