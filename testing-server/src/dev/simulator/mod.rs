@@ -17,17 +17,17 @@
 //! | [`idle_leader`] | tests of leaders that accept no clients |
 //! | [`read_only`] | tests of servers that leave the read-only mode |
 //! | [`moved_sessions`] | tests of sessions that move while their requests are in progress |
-//! | [`oracle`], [`judge`] | the rules that must always hold, and the checks after each step |
+//! | [`oracle`], [`checker`] | the rules that must always hold, and the checks after each step |
 //!
 //! The servers run their real state machines. Only sockets, files and clocks are simulated. A seed
 //! determines the whole run, so every run can be repeated exactly.
 
+mod checker;
 mod client;
 mod disk;
 mod elections;
 mod faults;
 mod idle_leader;
-mod judge;
 mod late_writes;
 mod limits;
 mod lost_disk;
