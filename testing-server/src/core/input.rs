@@ -92,25 +92,24 @@ pub(crate) enum Input<'a> {
         conn: ConnId,
         /// The word.
         word: Word,
-        /// The total size of the snapshots and that of the logs, in bytes. Both are zero if the
-        /// reply does not contain them.
-        sizes: (u64, u64),
+        /// The sizes of the server's files. They are zero if the reply does not contain them.
+        sizes: FileSizes,
     },
     /// A connection has begun a TLS handshake.
-    Securing {
+    TlsHandshakeStarted {
         /// The connection.
         conn: ConnId,
     },
     /// A connection has completed its TLS handshake.
-    Secured {
+    TlsHandshakeCompleted {
         /// The connection.
         conn: ConnId,
-        /// The subject of the client's certificate, if the client has sent one, or an error if it
-        /// cannot be decoded. The issuer of the certificate is trusted.
-        subject: Option<Result<&'a str, ()>>,
+        /// The subject of the client's certificate, if the client has sent one. The issuer of the
+        /// certificate is trusted.
+        subject: Option<Result<&'a str, UndecodableSubject>>,
     },
     /// A TLS handshake has failed. A separate [`Closed`](Self::Closed) follows for the connection.
-    Insecure,
+    TlsHandshakeFailed,
     /// A connection has closed. Connections that the server closed itself need not be reported.
     Closed {
         /// The connection.
@@ -181,3 +180,14 @@ pub(crate) enum Input<'a> {
         link: ConnId,
     },
 }
+
+/// The total sizes of a server's files, in bytes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct FileSizes {
+    pub(crate) snapshots: u64,
+    pub(crate) logs: u64,
+}
+
+/// The error for a certificate whose subject cannot be decoded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct UndecodableSubject;

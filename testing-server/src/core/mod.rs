@@ -48,7 +48,7 @@ use znode::Moment;
 
 use crate::core::admin::Word;
 use crate::ensemble::peer::QuorumPeer;
-use input::{ConnId, Input};
+use input::{ConnId, FileSizes, Input};
 use outbox::Outbox;
 pub(crate) use replica::Replica;
 use role::Route;
@@ -89,9 +89,11 @@ impl ServerCore {
             (Input::FourLetterWord { conn, word, sizes }, _) => {
                 self.four_letter_word(conn, word, sizes, out);
             }
-            (Input::Securing { conn }, _) => replica.securing(conn),
-            (Input::Secured { conn, subject }, _) => replica.secured(conn, subject, out),
-            (Input::Insecure, _) => replica.insecure(),
+            (Input::TlsHandshakeStarted { conn }, _) => replica.tls_handshake_started(conn),
+            (Input::TlsHandshakeCompleted { conn, subject }, _) => {
+                replica.tls_handshake_completed(conn, subject, out);
+            }
+            (Input::TlsHandshakeFailed, _) => replica.tls_handshake_failed(),
             (Input::Closed { conn }, _) => replica.forget(conn),
             (Input::Tick, _) => self.tick(now, out),
             (Input::Expire(session), _) => self.expire(session, true, out),
@@ -197,7 +199,7 @@ impl ServerCore {
         }
     }
 
-    fn four_letter_word(&mut self, conn: ConnId, word: Word, sizes: (u64, u64), out: &mut Outbox) {
+    fn four_letter_word(&mut self, conn: ConnId, word: Word, sizes: FileSizes, out: &mut Outbox) {
         self.replica.stats.received += 1;
         if let Some(connection) = self.replica.connections.get_mut(conn) {
             connection.stats.received += 1;

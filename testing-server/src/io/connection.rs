@@ -19,7 +19,7 @@ use super::files;
 use super::output_buffers::End;
 use super::protocols::{WireProtocol, frames};
 use super::reply_delay::ReplyDelay;
-use crate::core::input::{ConnId, Input, LinkKind};
+use crate::core::input::{ConnId, FileSizes, Input, LinkKind};
 use crate::core::outbox::REPLIES_LEN_MAX;
 use crate::core::refusal::Refusal;
 use crate::ensemble::zab::stream::{self, PacketLimits};
@@ -307,7 +307,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
         }
 
         if let Some(word) = word {
-            let mut sizes = (0, 0);
+            let mut sizes = FileSizes::default();
             if engine.core.replica.settings.words.needs_sizes(word) {
                 // A slow disk must not stop other clients, so the engine is not locked meanwhile.
                 let settings = engine.core.replica.settings.clone();

@@ -16,13 +16,17 @@ use znode::proto::Zxid;
 use super::disk::directory::{DataFileName, Kind, files};
 #[cfg(feature = "admin")]
 use super::disk::storage::Files;
+use crate::core::input::FileSizes;
 use crate::core::settings::Settings;
 
 /// Returns the sizes of all snapshots and of all logs in bytes. Files that cannot be read are not
 /// counted, since they may have just been deleted.
-pub(super) fn sizes(settings: &Settings) -> (u64, u64) {
-    let Some((data, logs)) = &settings.dirs else { return (0, 0) };
-    blocking(|| (size(&data.join("version-2")), size(&logs.join("version-2"))))
+pub(super) fn sizes(settings: &Settings) -> FileSizes {
+    let Some((data, logs)) = &settings.dirs else { return FileSizes::default() };
+    blocking(|| FileSizes {
+        snapshots: size(&data.join("version-2")),
+        logs: size(&logs.join("version-2")),
+    })
 }
 
 fn size(dir: &Path) -> u64 {

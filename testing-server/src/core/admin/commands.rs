@@ -12,6 +12,7 @@ use super::text::mean;
 use crate::core::auth::Identity;
 use crate::core::auth::check::check_acl;
 use crate::core::connection::{Connection, Phase, TlsState};
+use crate::core::input::FileSizes;
 use crate::core::outbox::Outbox;
 use crate::core::tree::digest::DIGEST_VERSION;
 use crate::core::{Replica, ServerCore};
@@ -85,7 +86,7 @@ pub(crate) enum Command {
 #[derive(Debug, Default, Clone)]
 pub(crate) struct ShellInfo {
     /// The total size of the snapshots and the total size of the logs, in bytes.
-    pub(crate) sizes: (u64, u64),
+    pub(crate) sizes: FileSizes,
     /// The zxid of the newest snapshot, and the time at which it was written, in seconds since
     /// 1970.
     pub(crate) last_snapshot: Option<(Zxid, u64)>,
@@ -163,8 +164,8 @@ impl ServerCore {
             }
             Command::Connections => self.replica.all_connections(out, false),
             Command::Dirs => vec![
-                entry("datadir_size", Json::whole(facts.sizes.0)),
-                entry("logdir_size", Json::whole(facts.sizes.1)),
+                entry("datadir_size", Json::whole(facts.sizes.snapshots)),
+                entry("logdir_size", Json::whole(facts.sizes.logs)),
             ],
             Command::Dump => self.replica.dump_entries(),
             Command::Environment => {
@@ -249,8 +250,8 @@ impl ServerCore {
             entry("packets_received", Json::whole(self.replica.stats.received)),
             entry("fsync_threshold_exceed_count", Json::whole(self.replica.stats.slow_syncs)),
             entry("client_response_stats", Json::Map(responses.clone())),
-            entry("data_dir_size", Json::whole(facts.sizes.0)),
-            entry("log_dir_size", Json::whole(facts.sizes.1)),
+            entry("data_dir_size", Json::whole(facts.sizes.snapshots)),
+            entry("log_dir_size", Json::whole(facts.sizes.logs)),
             entry("provider_null", Json::Flag(false)),
             entry("last_processed_zxid", Json::whole(self.replica.last_processed.0)),
             entry("outstanding_requests", Json::whole(self.replica.order.in_progress())),

@@ -9,6 +9,7 @@ use super::stats::ConnectionStats;
 use super::text::mean;
 use super::{Whitelist, Word};
 use crate::core::connection::{Connection, Phase};
+use crate::core::input::FileSizes;
 use crate::core::outbox::Outbox;
 use crate::core::server_version::ServerVersion;
 use crate::core::session::Session;
@@ -48,14 +49,8 @@ pub(super) const NOT_SERVING: &str = "This ZooKeeper instance is not currently s
 const ALWAYS_ANSWERED: [&[u8; 4]; 3] = [b"envi", b"gtmk", b"stmk"];
 
 impl ServerCore {
-    /// Returns the reply to a four-letter word. `sizes` contains the total size of the snapshots
-    /// and that of the logs, in bytes.
-    pub(crate) fn answer_word(
-        &mut self,
-        word: Word,
-        sizes: (u64, u64),
-        out: &mut Outbox,
-    ) -> String {
+    /// Returns the reply to a four-letter word.
+    pub(crate) fn answer_word(&mut self, word: Word, sizes: FileSizes, out: &mut Outbox) -> String {
         if !self.replica.settings.words.allows(word) {
             let name = word.name();
             return format!("{name} is not executed because it is not in the whitelist.\n");
@@ -94,8 +89,8 @@ impl ServerCore {
                 text
             }
             b"dirs" => {
-                let (data, logs) = sizes;
-                format!("datadir_size: {data}\nlogdir_size: {logs}\n")
+                let FileSizes { snapshots, logs } = sizes;
+                format!("datadir_size: {snapshots}\nlogdir_size: {logs}\n")
             }
             b"dump" => self.replica.dump(),
             b"wchs" => self.replica.watch_summary(),
@@ -158,7 +153,7 @@ impl ServerCore {
         "Server stats reset.\n".to_owned()
     }
 
-    fn configuration(&self, sizes: (u64, u64)) -> String {
+    fn configuration(&self, sizes: FileSizes) -> String {
         let settings = &self.replica.settings;
         let ms = |time: std::time::Duration| time.as_millis();
         let (data_dir, log_dir) = settings.version_dirs();
@@ -170,8 +165,8 @@ impl ServerCore {
              maxSessionTimeout={}\nclientPortListenBacklog=-1\nserverId={}\n{}",
             settings.client_port,
             settings.secure_client_port.map_or(-1, i32::from),
-            sizes.0,
-            sizes.1,
+            sizes.snapshots,
+            sizes.logs,
             ms(settings.rules.tick),
             ms(settings.rules.session_timeout_min),
             ms(settings.rules.session_timeout_max),

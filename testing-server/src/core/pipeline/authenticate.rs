@@ -13,7 +13,7 @@ use crate::core::auth::Identity;
 use crate::core::auth::sasl::{Step, nonce};
 use crate::core::auth::x509;
 use crate::core::connection::TlsState;
-use crate::core::input::ConnId;
+use crate::core::input::{ConnId, UndecodableSubject};
 use crate::core::log_limit::{Admitted, LogTopic};
 use crate::core::outbox::{Outbox, ReplyTo};
 use crate::core::refusal::Refusal;
@@ -30,24 +30,24 @@ const SCHEME_LOGGED_MAX: usize = 32;
 
 impl Replica {
     /// Records that a connection has started a TLS handshake.
-    pub(crate) fn securing(&mut self, conn: ConnId) {
+    pub(crate) fn tls_handshake_started(&mut self, conn: ConnId) {
         if let Some(connection) = self.connections.get_mut(conn) {
             connection.tls = TlsState::Securing;
         }
     }
 
     /// Counts a failed TLS handshake in the metrics.
-    pub(crate) fn insecure(&mut self) {
+    pub(crate) fn tls_handshake_failed(&mut self) {
         self.stats.unsuccessful_handshakes += 1;
         self.stats.auth_failed += 1;
     }
 
     /// Records that a connection is encrypted. If the client has sent a certificate, its identities
     /// are added to the connection.
-    pub(crate) fn secured(
+    pub(crate) fn tls_handshake_completed(
         &mut self,
         conn: ConnId,
-        subject: Option<Result<&str, ()>>,
+        subject: Option<Result<&str, UndecodableSubject>>,
         out: &mut Outbox,
     ) {
         let Some(connection) = self.connections.get_mut(conn) else {

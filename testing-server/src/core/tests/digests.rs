@@ -5,6 +5,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::core::admin::Word;
+use crate::core::input::FileSizes;
 use crate::core::log::record::Logged;
 use crate::core::log::snapshot::{Snapshot, StoredDigest};
 use crate::core::tree::digest::DIGEST_VERSION;
@@ -234,7 +235,7 @@ fn hash_command_reports_digests_of_the_tree() {
     }
     let other = world.accept();
     let word = Word::recognise(*b"hash").unwrap();
-    world.step(Input::FourLetterWord { conn: other, word, sizes: (0, 0) });
+    world.step(Input::FourLetterWord { conn: other, word, sizes: FileSizes::default() });
     let answer = String::from_utf8(world.take_bytes(other)).unwrap();
     assert!(answer.starts_with("80: "), "{answer}");
     assert_eq!(answer, lines.concat());

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::*;
 use crate::core::admin::Word;
 use crate::core::auth::{AuthScheme, Identity};
+use crate::core::input::FileSizes;
 
 /// Tests the protection against exhaustion.
 #[test]
@@ -131,7 +132,11 @@ fn server_accepts_credentials_of_a_custom_scheme() {
 
 fn ask(world: &mut World, word: [u8; 4]) -> String {
     let conn = world.accept();
-    world.step(Input::FourLetterWord { conn, word: Word::recognise(word).unwrap(), sizes: (0, 0) });
+    world.step(Input::FourLetterWord {
+        conn,
+        word: Word::recognise(word).unwrap(),
+        sizes: FileSizes::default(),
+    });
     assert!(world.is_closed(conn));
     String::from_utf8(world.take_bytes(conn)).unwrap()
 }

@@ -3,6 +3,7 @@
 use super::super::settings::{CONNECTIONS_MAX, HANDSHAKE_TIMEOUT};
 use super::*;
 use crate::core::admin::Word;
+use crate::core::input::FileSizes;
 use crate::core::log::snapshot::Snapshot;
 use crate::core::session::identity::password;
 
@@ -210,7 +211,7 @@ fn reply_to_a_four_letter_word_has_no_length_prefix() {
     world.step(Input::FourLetterWord {
         conn: c,
         word: Word::recognise(*b"srvr").unwrap(),
-        sizes: (0, 0),
+        sizes: FileSizes::default(),
     });
     let text = String::from_utf8(world.received.remove(&c).unwrap()).unwrap();
     assert!(text.contains("Connections: 2\n"), "{text}");

@@ -143,7 +143,7 @@ impl ModelDisk {
 }
 
 /// The outcome of an operation.
-enum Fate {
+enum Outcome {
     Done,
     /// The operation is executed, but the caller gets an error.
     PowerCut,
@@ -157,15 +157,15 @@ impl State {
     }
 
     /// Starts an operation that may change data, and returns its outcome.
-    fn begin(&mut self) -> io::Result<Fate> {
+    fn begin(&mut self) -> io::Result<Outcome> {
         self.check_power()?;
         let number = self.operations;
         self.operations += 1;
         if self.faults.power_cut_at.is_some_and(|at| number >= at) {
             self.has_power = false;
-            return Ok(Fate::PowerCut);
+            return Ok(Outcome::PowerCut);
         }
-        Ok(if self.faults.error_at == Some(number) { Fate::Fails } else { Fate::Done })
+        Ok(if self.faults.error_at == Some(number) { Outcome::Fails } else { Outcome::Done })
     }
 
     fn check_power(&self) -> io::Result<()> {
@@ -195,11 +195,11 @@ impl Storage for ModelDisk {
 
     fn make_folder(&self, path: &Path) -> io::Result<()> {
         let mut state = self.lock();
-        let fate = state.begin()?;
-        if !matches!(fate, Fate::Fails) {
+        let outcome = state.begin()?;
+        if !matches!(outcome, Outcome::Fails) {
             state.names.make_folder(path)?;
         }
-        fate.result()
+        outcome.result()
     }
 
     fn list(&self, folder: &Path) -> io::Result<Vec<PathBuf>> {
@@ -222,13 +222,13 @@ impl Storage for ModelDisk {
 
     fn create(&self, path: &Path) -> io::Result<ModelFile> {
         let mut state = self.lock();
-        let fate = state.begin()?;
+        let outcome = state.begin()?;
         let id = match state.names.get(path) {
             Some(Entry::Folder) => return Err(io::ErrorKind::IsADirectory.into()),
             Some(Entry::File(id)) => id,
             None => state.next_file,
         };
-        if !matches!(fate, Fate::Fails) {
+        if !matches!(outcome, Outcome::Fails) {
             if id == state.next_file {
                 state.next_file += 1;
                 state.names.set(path, Entry::File(id))?;
@@ -237,37 +237,37 @@ impl Storage for ModelDisk {
         }
         let cuts = state.cuts;
         drop(state);
-        fate.result().map(|()| self.file(id, cuts))
+        outcome.result().map(|()| self.file(id, cuts))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut state = self.lock();
-        let fate = state.begin()?;
-        if !matches!(fate, Fate::Fails) {
+        let outcome = state.begin()?;
+        if !matches!(outcome, Outcome::Fails) {
             state.names.rename(from, to)?;
         }
-        fate.result()
+        outcome.result()
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         let mut state = self.lock();
-        let fate = state.begin()?;
-        if !matches!(fate, Fate::Fails) {
+        let outcome = state.begin()?;
+        if !matches!(outcome, Outcome::Fails) {
             state.names.remove(path)?;
         }
-        fate.result()
+        outcome.result()
     }
 
     fn sync_folder(&self, path: &Path) -> io::Result<()> {
         let mut state = self.lock();
         match state.begin()? {
-            Fate::Done => state.names.sync(path),
-            fate => fate.result(),
+            Outcome::Done => state.names.sync(path),
+            outcome => outcome.result(),
         }
     }
 }
 
-impl Fate {
+impl Outcome {
     fn result(&self) -> io::Result<()> {
         match self {
             Self::Done => Ok(()),
@@ -279,13 +279,13 @@ impl Fate {
 
 impl ModelFile {
     /// Starts an operation on the file, and returns its outcome and the content of the file.
-    fn begin<'a>(&self, state: &'a mut State) -> io::Result<(Fate, &'a mut Content)> {
+    fn begin<'a>(&self, state: &'a mut State) -> io::Result<(Outcome, &'a mut Content)> {
         if state.cuts != self.cuts {
             return Err(no_power());
         }
-        let fate = state.begin()?;
+        let outcome = state.begin()?;
         // A deleted file exists for as long as it is open.
-        Ok((fate, state.files.entry(self.id).or_default()))
+        Ok((outcome, state.files.entry(self.id).or_default()))
     }
 }
 
@@ -295,7 +295,7 @@ impl StoredFile for ModelFile {
         let free = state.faults.capacity.map(|max| max.saturating_sub(state.used()));
         let len_before_failure =
             usize::try_from(state.random.below(bytes.len() as u64 + 1)).unwrap_or(0);
-        let (fate, content) = self.begin(&mut state)?;
+        let (outcome, content) = self.begin(&mut state)?;
 
         let at = usize::try_from(at).map_err(|_| io::ErrorKind::FileTooLarge)?;
         let growth =
@@ -303,40 +303,40 @@ impl StoredFile for ModelFile {
         let excess =
             free.map_or(0, |free| growth.saturating_sub(usize::try_from(free).unwrap_or(0)));
 
-        match fate {
-            Fate::Done if excess > 0 => {
+        match outcome {
+            Outcome::Done if excess > 0 => {
                 content.write(at, &bytes[..bytes.len() - excess.min(bytes.len())]);
                 Err(io::ErrorKind::StorageFull.into())
             }
-            Fate::Fails => {
+            Outcome::Fails => {
                 content.write(at, &bytes[..len_before_failure]);
                 Err(device_error())
             }
-            fate => {
+            outcome => {
                 content.write(at, bytes);
-                fate.result()
+                outcome.result()
             }
         }
     }
 
     fn set_len(&mut self, len: u64) -> io::Result<()> {
         let mut state = self.disk.lock();
-        let (fate, content) = self.begin(&mut state)?;
-        if !matches!(fate, Fate::Fails) {
+        let (outcome, content) = self.begin(&mut state)?;
+        if !matches!(outcome, Outcome::Fails) {
             content.set_len(usize::try_from(len).map_err(|_| io::ErrorKind::FileTooLarge)?);
         }
-        fate.result()
+        outcome.result()
     }
 
     fn sync(&mut self) -> io::Result<()> {
         let mut state = self.disk.lock();
-        let (fate, content) = self.begin(&mut state)?;
-        match fate {
-            Fate::Done => content.sync(),
+        let (outcome, content) = self.begin(&mut state)?;
+        match outcome {
+            Outcome::Done => content.sync(),
             // Some sectors may have reached the disk. The power failure decides about each of them.
-            Fate::PowerCut => {}
-            Fate::Fails => content.lose_unsynced(),
+            Outcome::PowerCut => {}
+            Outcome::Fails => content.lose_unsynced(),
         }
-        fate.result()
+        outcome.result()
     }
 }

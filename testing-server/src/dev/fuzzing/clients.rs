@@ -16,7 +16,7 @@ use super::Choices;
 use super::world::{World, assert_frames, hello, request};
 use crate::core::auth::sasl::SaslState;
 use crate::core::auth::{x500, x509};
-use crate::core::input::{ConnId, Input};
+use crate::core::input::{ConnId, FileSizes, Input};
 use crate::io::framing::{Next, next};
 
 /// The paths in requests. There are only a few, so that requests often affect the same nodes.
@@ -52,7 +52,7 @@ pub(super) fn frames(bytes: &[u8]) {
                 rest = behind;
             }
             Next::Word(word) => {
-                world.step(Input::FourLetterWord { conn, word, sizes: (0, 0) });
+                world.step(Input::FourLetterWord { conn, word, sizes: FileSizes::default() });
                 // The answer is text and not a frame.
                 world.take(conn);
                 break;
@@ -298,7 +298,11 @@ pub(super) fn words(bytes: &[u8]) {
     for word in bytes.chunks(8).take(32) {
         let conn = world.accept();
         if let Next::Word(word) = next(word, true, FRAME_LEN_MAX) {
-            world.step(Input::FourLetterWord { conn, word, sizes: (1, 2) });
+            world.step(Input::FourLetterWord {
+                conn,
+                word,
+                sizes: FileSizes { snapshots: 1, logs: 2 },
+            });
             let answer = world.take(conn);
             assert!(std::str::from_utf8(&answer).is_ok(), "the answer is not valid UTF-8");
             assert!(world.is_closed(conn), "the connection stays open");

@@ -11,7 +11,7 @@ use crate::ensemble::zab::leader::Phase as Leading;
 
 impl World {
     /// Checks a server after a step, and records the transactions that it has applied.
-    pub(super) fn judge(&mut self, server: usize) {
+    pub(super) fn check_server(&mut self, server: usize) {
         let Some(core) = &self.servers[server].core else { return };
         let Some(peer) = core.peer.as_deref() else { return };
         assert_eq!(peer.state.protocol_violation, None, "a server violates the protocol");
@@ -54,7 +54,7 @@ impl World {
         };
         for (index, entry) in (first_index..).zip(entries) {
             if self.oracle.applies(index, &entry) {
-                self.is_durable(entry.zxid);
+                self.assert_durable(entry.zxid);
             }
         }
         self.servers[server].applied = self.oracle.index(last);
@@ -80,7 +80,7 @@ impl World {
 
     /// Checks that a quorum has a committed transaction on disk, so that it survives a crash of any
     /// servers.
-    fn is_durable(&self, zxid: Zxid) {
+    fn assert_durable(&self, zxid: Zxid) {
         if self.in_memory {
             return;
         }

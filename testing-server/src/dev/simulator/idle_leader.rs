@@ -8,7 +8,7 @@ use znode::proto::{ConnectRequest, JutePut, SessionId, Zxid};
 use super::world::{Layout, World};
 use crate::core::ServerCore;
 use crate::core::admin::Word;
-use crate::core::input::{ConnId, Input};
+use crate::core::input::{ConnId, FileSizes, Input};
 use crate::core::outbox::Outbox;
 use crate::core::session::identity::password;
 
@@ -70,7 +70,7 @@ fn session(world: &World, server: usize, conn: ConnId) -> Option<SessionId> {
 fn ask(world: &mut World, server: usize, name: [u8; 4]) -> String {
     let core = world.servers[server].core.as_mut().expect("the server runs");
     let word = Word::recognise(name).expect("there is such a word");
-    core.answer_word(word, (0, 0), &mut Outbox::default())
+    core.answer_word(word, FileSizes::default(), &mut Outbox::default())
 }
 
 /// A leader is idle if it serves no clients. The other servers accept clients.

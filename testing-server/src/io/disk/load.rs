@@ -184,7 +184,9 @@ fn newest(
     let mut first_error = None;
     for DataFileName { zxid, compression, path } in snapshots.iter().rev().take(SNAPSHOTS_TRIED_MAX)
     {
-        let replica = snapshot_file::read(storage, path, *compression)?.and_then(|bytes| {
+        // An IO error stops the start. Only unusable content leads to an older snapshot.
+        let stored = storage.read(path).map_err(|error| at(path, &error))?;
+        let replica = snapshot_file::decompress(stored, *compression).and_then(|bytes| {
             let snapshot = Snapshot::read(&bytes).map_err(|damage| damage.to_string())?;
             // A snapshot that was written while the server was running may contain later
             // transactions, but must not lack any.
@@ -302,7 +304,7 @@ impl Loaded {
         }
     }
 
-    /// Applies a transaction, and returns its zxid. `previous` is the one before it in the same log.
+    /// Applies a transaction, and returns its zxid. `previous` is the one before it in its log.
     fn replay_entry(&mut self, entry: &[u8], previous: Option<Zxid>) -> Result<Zxid, String> {
         let logged = Logged::read(entry);
         let logged = logged.map_err(|error| format!("cannot decode a transaction: {error}"))?;

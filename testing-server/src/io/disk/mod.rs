@@ -182,7 +182,7 @@ pub(crate) struct Disk {
 #[derive(Debug, Default)]
 struct Queue {
     waiting: Mutex<Waiting>,
-    bell: Condvar,
+    has_work: Condvar,
     /// Whether a snapshot is being written.
     snapshot_busy: AtomicBool,
 }
@@ -190,7 +190,7 @@ struct Queue {
 /// All work that is waiting. The writer takes it as one batch.
 #[derive(Debug, Default)]
 struct Waiting {
-    orders: VecDeque<Order>,
+    ops: VecDeque<DiskOp>,
     /// A snapshot to write. The transactions in this batch start a new log.
     snapshot: Option<SnapshotId>,
     /// Whether no more work will be added.
@@ -201,7 +201,7 @@ struct Waiting {
 
 /// One piece of work. The order of the queue is kept.
 #[derive(Debug)]
-enum Order {
+enum DiskOp {
     /// Appends transactions to the log.
     Txns(Batch),
     /// Stores an epoch.
@@ -225,12 +225,12 @@ enum Work {
     /// The writer completes the log and ends.
     End,
     /// The writer ends at once.
-    Die,
+    Abort,
 }
 
 impl Waiting {
     fn is_empty(&self) -> bool {
-        self.orders.is_empty() && self.snapshot.is_none()
+        self.ops.is_empty() && self.snapshot.is_none()
     }
 }
 
@@ -249,18 +249,19 @@ impl Queue {
     fn take(&self, due: Option<Instant>) -> Work {
         let is_idle = |waiting: &mut Waiting| waiting.is_empty() && !waiting.closing;
         let mut waiting = match due {
-            None => {
-                self.bell.wait_while(self.lock(), is_idle).unwrap_or_else(PoisonError::into_inner)
-            }
+            None => self
+                .has_work
+                .wait_while(self.lock(), is_idle)
+                .unwrap_or_else(PoisonError::into_inner),
             Some(due) => {
                 let timeout = due.saturating_duration_since(Instant::now());
-                let woken = self.bell.wait_timeout_while(self.lock(), timeout, is_idle);
+                let woken = self.has_work.wait_timeout_while(self.lock(), timeout, is_idle);
                 woken.unwrap_or_else(PoisonError::into_inner).0
             }
         };
 
         if waiting.abandoned {
-            return Work::Die;
+            return Work::Abort;
         }
         let closing = waiting.closing;
         match (waiting.is_empty(), closing) {
@@ -315,12 +316,12 @@ impl Disk {
     /// Adds a transaction to the queue. [`wake_writer`](Self::wake_writer) wakes the writer.
     fn append(&mut self, zxid: Zxid, entry: &[u8]) {
         let mut waiting = self.queue.lock();
-        match waiting.orders.back_mut() {
-            Some(Order::Txns(batch)) => _ = batch.add(zxid, entry),
+        match waiting.ops.back_mut() {
+            Some(DiskOp::Txns(batch)) => _ = batch.add(zxid, entry),
             _ => {
                 let mut batch = Batch::default();
                 batch.add(zxid, entry);
-                waiting.orders.push_back(Order::Txns(batch));
+                waiting.ops.push_back(DiskOp::Txns(batch));
             }
         }
         drop(waiting);
@@ -329,18 +330,18 @@ impl Disk {
     }
 
     /// Adds the output of the server core to the queue, if it concerns the disk.
-    pub(super) fn order(&mut self, output: &Output, outbox: &Outbox) {
-        let order = match output {
+    pub(super) fn enqueue(&mut self, output: &Output, outbox: &Outbox) {
+        let op = match output {
             Output::Append { zxid, range } => return self.append(*zxid, outbox.bytes(range)),
-            Output::SaveEpoch { kind, epoch } => Order::Epoch(*kind, *epoch),
-            Output::SaveConfig { kind, config } => Order::Config(*kind, config.clone()),
+            Output::SaveEpoch { kind, epoch } => DiskOp::Epoch(*kind, *epoch),
+            Output::SaveConfig { kind, config } => DiskOp::Config(*kind, config.clone()),
             Output::SaveSnapshot { zxid, range } => {
                 self.since_snapshot = 0;
                 self.size = 0;
-                Order::Replace(*zxid, outbox.bytes(range).to_vec())
+                DiskOp::Replace(*zxid, outbox.bytes(range).to_vec())
             }
-            Output::Truncate { zxid } => Order::Truncate(*zxid),
-            Output::Reload { zxid } => Order::Reload(*zxid),
+            Output::Truncate { zxid } => DiskOp::Truncate(*zxid),
+            Output::Reload { zxid } => DiskOp::Reload(*zxid),
             // These outputs do not concern the disk.
             Output::Send { .. }
             | Output::SendSnapshot { .. }
@@ -352,14 +353,14 @@ impl Disk {
             | Output::Halt { .. } => return,
         };
 
-        self.queue.lock().orders.push_back(order);
+        self.queue.lock().ops.push_back(op);
         self.needs_wake = true;
     }
 
     /// Wakes the writer if something was added to the queue.
     pub(super) fn wake_writer(&mut self) {
         if mem::take(&mut self.needs_wake) {
-            self.queue.bell.notify_one();
+            self.queue.has_work.notify_one();
         }
     }
 
@@ -390,7 +391,7 @@ impl Disk {
         let mut waiting = self.queue.lock();
         *waiting = Waiting { closing: true, abandoned: true, ..Waiting::default() };
         drop(waiting);
-        self.queue.bell.notify_one();
+        self.queue.has_work.notify_one();
     }
 
     /// Lets the writer complete its work. The returned receiver completes when the writer has
@@ -403,7 +404,7 @@ impl Disk {
 impl Drop for Disk {
     fn drop(&mut self) {
         self.queue.lock().closing = true;
-        self.queue.bell.notify_one();
+        self.queue.has_work.notify_one();
     }
 }
 

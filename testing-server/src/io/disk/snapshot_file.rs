@@ -2,7 +2,7 @@
 //! when it is complete.
 
 use std::io::{self, Read, Write as _};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use flate2::read::MultiGzDecoder;
 use flate2::write::GzEncoder;
@@ -116,14 +116,12 @@ pub(super) fn unpacked(bytes: &[u8]) -> impl Read {
     MultiGzDecoder::new(bytes)
 }
 
-/// Reads a snapshot, and decompresses it if necessary.
-pub(super) fn read(
-    storage: &impl Storage,
-    path: &Path,
-    compression: Compression,
-) -> io::Result<Result<Vec<u8>, String>> {
-    let bytes = storage.read(path).map_err(|error| at(path, &error))?;
-    Ok(match compression {
+/// Decompresses the content of a snapshot file, if it is compressed.
+///
+/// # Errors
+/// Why the content cannot be decompressed.
+pub(super) fn decompress(bytes: Vec<u8>, compression: Compression) -> Result<Vec<u8>, String> {
+    match compression {
         Compression::None => Ok(bytes),
         Compression::Gzip => {
             let mut plain = Vec::new();
@@ -134,5 +132,5 @@ pub(super) fn read(
                                     snapshot.compression.method=gz on the server that wrote this \
                                     snapshot, and let that server write a new one"
             .to_owned()),
-    })
+    }
 }

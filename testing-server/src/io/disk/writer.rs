@@ -14,7 +14,7 @@ use super::load::load;
 use super::snapshot_file::SnapshotFile;
 use super::storage::{Files, Storage};
 use super::store::Store;
-use super::{DiskOptions, Order, Queue, Work};
+use super::{DiskOp, DiskOptions, Queue, Work};
 use super::{config_file, history};
 use crate::core::input::Input;
 use crate::core::snapshots::{PIECE_LEN, SnapshotId};
@@ -68,48 +68,48 @@ impl Writer {
                     continue;
                 }
                 Work::End => return self.store.roll(),
-                Work::Die => return Ok(()),
+                Work::Abort => return Ok(()),
             };
 
             if let Some(id) = batch.snapshot.take() {
                 self.store.roll()?;
                 self.save_snapshot(id)?;
             }
-            for order in batch.orders {
+            for op in batch.ops {
                 if self.queue.is_abandoned() {
                     return Ok(());
                 }
-                self.execute(order)?;
+                self.execute(op)?;
             }
             self.settle_due = now().checked_add(SETTLE_AFTER);
         }
     }
 
-    fn execute(&mut self, order: Order) -> io::Result<()> {
+    fn execute(&mut self, op: DiskOp) -> io::Result<()> {
         let Self { store, shared, .. } = self;
-        match order {
-            Order::Txns(txns) => store.write(&txns, |zxid, sync| {
+        match op {
+            DiskOp::Txns(txns) => store.write(&txns, |zxid, sync| {
                 if let Some(shared) = shared.upgrade() {
                     shared.persisted(zxid, sync);
                 }
             }),
-            Order::Epoch(kind, epoch) => {
+            DiskOp::Epoch(kind, epoch) => {
                 history::save_epoch(&store.storage, &store.options, kind, epoch)?;
                 self.report(|shared| shared.run([Input::EpochSaved { kind, epoch }]));
                 Ok(())
             }
-            Order::Config(kind, config) => {
+            DiskOp::Config(kind, config) => {
                 config_file::save(&store.storage, &store.options, kind, &config)
             }
             // If the history cannot be truncated, the leader sends a snapshot next, which replaces
             // all data.
-            Order::Truncate(zxid) => self.truncate(zxid).map(drop),
-            Order::Replace(zxid, snapshot) => {
+            DiskOp::Truncate(zxid) => self.truncate(zxid).map(drop),
+            DiskOp::Replace(zxid, snapshot) => {
                 self.close_files()?;
                 let Store { storage, options, .. } = &self.store;
                 history::replace(storage, options, zxid, &snapshot)
             }
-            Order::Reload(zxid) => self.reload(zxid),
+            DiskOp::Reload(zxid) => self.reload(zxid),
         }
     }
 

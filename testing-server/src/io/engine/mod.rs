@@ -429,7 +429,7 @@ impl Engine {
                 | Output::SaveSnapshot { .. }
                 | Output::Truncate { .. }
                 | Output::Reload { .. } => match &mut self.disk {
-                    Some(disk) => disk.order(output, &self.outbox),
+                    Some(disk) => disk.enqueue(output, &self.outbox),
                     // A server without files cannot reload its data.
                     None => must_reload |= matches!(output, Output::Reload { .. }),
                 },

@@ -190,15 +190,15 @@ impl Plug {
     /// replaces a previous server with the same number.
     pub(super) fn plug_in(&mut self) -> UnboundedReceiver<Incoming> {
         let (incoming, arrivals) = unbounded_channel();
-        let jack = Attachment { incoming, is_listening: false };
-        self.switchboard.lock().servers.insert(self.sid, jack);
+        let attachment = Attachment { incoming, is_listening: false };
+        self.switchboard.lock().servers.insert(self.sid, attachment);
         arrivals
     }
 
     /// Accepts connections from learners, or stops accepting them.
     pub(super) fn listen(&mut self, open: bool) {
-        if let Some(jack) = self.switchboard.lock().servers.get_mut(&self.sid) {
-            jack.is_listening = open;
+        if let Some(attachment) = self.switchboard.lock().servers.get_mut(&self.sid) {
+            attachment.is_listening = open;
         }
     }
 
@@ -238,8 +238,8 @@ impl Plug {
         let outgoing = board.valve(self.sid, to);
         let incoming = board.valve(to, self.sid);
         let is_cut = board.is_cut(self.sid, to);
-        let jack = board.servers.get(&to)?;
-        if is_cut || (kind == LinkKind::Quorum && !jack.is_listening) {
+        let attachment = board.servers.get(&to)?;
+        if is_cut || (kind == LinkKind::Quorum && !attachment.is_listening) {
             return None;
         }
 
@@ -248,7 +248,7 @@ impl Plug {
         let theirs = Wire::new(theirs, outgoing);
         #[cfg(feature = "simulation")]
         let (ours, theirs) = match &board.recorder {
-            Some(recorder) if !jack.incoming.is_closed() => {
+            Some(recorder) if !attachment.incoming.is_closed() => {
                 let connection = recorder.servers_connected(kind, self.sid, to);
                 let end = |is_caller| RecordedEnd { connection, is_caller };
                 (ours.recorded(recorder, end(true)), theirs.recorded(recorder, end(false)))
@@ -256,7 +256,7 @@ impl Plug {
             _ => (ours, theirs),
         };
 
-        jack.incoming.send(Incoming { kind, wire: theirs }).ok()?;
+        attachment.incoming.send(Incoming { kind, wire: theirs }).ok()?;
         Some(ours)
     }
 }

@@ -12,7 +12,7 @@ use super::super::connection::Connection;
 use super::super::engine::Shared;
 use super::handshake_error;
 use super::reload::Reloadable;
-use crate::core::input::{ConnId, Input};
+use crate::core::input::{ConnId, Input, UndecodableSubject};
 use crate::core::log_limit::{Admitted, LogTopic};
 
 /// The first byte of every TLS connection, which begins with a handshake record. Neither a frame
@@ -58,7 +58,7 @@ impl TlsAcceptor {
             return Connection::new(shared, conn, peer, stream).await;
         }
 
-        shared.run([Input::Securing { conn }]);
+        shared.run([Input::TlsHandshakeStarted { conn }]);
         let handshake = tokio::select! {
             biased;
             () = shared.ended(conn) => return,
@@ -88,8 +88,8 @@ impl std::fmt::Debug for TlsAcceptor {
 fn report_client_certificate(shared: &Shared, conn: ConnId, stream: &TlsStream<TcpStream>) {
     let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
     let subject = certificate.map(|certificate| super::subject::subject(certificate));
-    let subject = subject.as_ref().map(|subject| subject.as_deref().ok_or(()));
-    shared.run([Input::Secured { conn, subject }]);
+    let subject = subject.as_ref().map(|subject| subject.as_deref().ok_or(UndecodableSubject));
+    shared.run([Input::TlsHandshakeCompleted { conn, subject }]);
 }
 
 fn refuse(shared: &Shared, conn: ConnId, peer: SocketAddr, error: &io::Error) {
@@ -101,6 +101,6 @@ fn refuse(shared: &Shared, conn: ConnId, peer: SocketAddr, error: &io::Error) {
             "TLS handshake with a client failed"
         );
     }
-    shared.run([Input::Insecure]);
+    shared.run([Input::TlsHandshakeFailed]);
     shared.lost(conn);
 }

@@ -151,7 +151,7 @@ impl World {
     /// Carries out the outputs of a server and checks its new state.
     fn handle_outputs(&mut self, server: usize, out: &Outbox) {
         self.carry_out(server, out);
-        self.judge(server);
+        self.check_server(server);
         self.arm(server);
         // Writes to memory are complete at once.
         if std::mem::replace(&mut self.settling, true) {
