@@ -11,7 +11,10 @@ use crate::options::{Options, Over};
 pub(crate) enum Target {
     Embedded(Box<TestingServer>, Over),
     /// A server with constant replies, and whether it syncs the requests.
-    Constant(String, bool),
+    Constant {
+        address: String,
+        is_synced: bool,
+    },
     Other(String),
 }
 
@@ -25,7 +28,7 @@ impl Target {
         }
         if options.constant {
             let address = constant::start(options)?.to_string();
-            targets.push(Self::Constant(address, options.synced));
+            targets.push(Self::Constant { address, is_synced: options.synced });
         }
         targets.extend(options.against.iter().cloned().map(Self::Other));
         Ok(targets)
@@ -35,8 +38,8 @@ impl Target {
         match self {
             Self::Embedded(_, Over::Tcp) => "embedded, TCP".into(),
             Self::Embedded(_, Over::Memory) => "embedded, in memory".into(),
-            Self::Constant(_, false) => "constant replies".into(),
-            Self::Constant(_, true) => "constant replies, synced".into(),
+            Self::Constant { is_synced: false, .. } => "constant replies".into(),
+            Self::Constant { is_synced: true, .. } => "constant replies, synced".into(),
             Self::Other(connect_string) => connect_string.clone(),
         }
     }
@@ -46,7 +49,7 @@ impl Target {
         let connect_string = match self {
             Self::Embedded(server, Over::Memory) => return Ok(server.connect().await?),
             Self::Embedded(server, Over::Tcp) => &server.connect_string(),
-            Self::Constant(connect_string, _) | Self::Other(connect_string) => connect_string,
+            Self::Constant { address, .. } | Self::Other(address) => address,
         };
         Ok(ConnectOptions::new().connect(connect_string).await?)
     }
