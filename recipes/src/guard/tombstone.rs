@@ -63,13 +63,23 @@ impl UncleanDeath {
     }
 }
 
+/// How the write of a tombstone has ended.
+pub(crate) enum WriteOutcome {
+    /// The tombstone now names this client.
+    Written {
+        /// The previous holder, if it has left its tombstone.
+        previous_holder: Option<UncleanDeath>,
+    },
+    /// The client's queue node was deleted, so the client does not hold the lock.
+    QueueNodeDeleted,
+}
+
 /// Writes the tombstone of a client whose turn has come to hold a lock. Does this in one
-/// transaction with a check that the client's queue node exists. Returns the previous holder, if
-/// that has left a tombstone. `Ok(Err(()))` means that the queue node was deleted.
+/// transaction with a check that the client's queue node exists.
 pub(crate) async fn write(
     queue_node: &mut QueueNode,
     delay: Duration,
-) -> Result<Result<Option<UncleanDeath>, ()>, LockError> {
+) -> Result<WriteOutcome, LockError> {
     let lock = queue_node.parent().to_owned();
     if lock == "/" {
         return Err(LockError::lock_delay_at_root(&lock));
@@ -85,7 +95,7 @@ pub(crate) async fn write(
 
     let mut may_be_written = false;
     let written = write_with_retries(queue_node, &lock, &mut may_be_written).await;
-    if !matches!(written, Ok(Ok(_))) && !may_be_written {
+    if !matches!(written, Ok(WriteOutcome::Written { .. })) && !may_be_written {
         // The tombstone was certainly not written, so the queue node can be deleted without reading
         // it.
         *queue_node.tombstone() = None;
@@ -99,7 +109,7 @@ async fn write_with_retries(
     queue_node: &mut QueueNode,
     lock: &str,
     may_be_written: &mut bool,
-) -> Result<Result<Option<UncleanDeath>, ()>, LockError> {
+) -> Result<WriteOutcome, LockError> {
     let lock_error = |error| LockError::client(lock, error);
     let client = queue_node.client().clone();
     let node_path = queue_node.path().to_owned();
@@ -108,7 +118,9 @@ async fn write_with_retries(
     let mut resends = Resends::new();
 
     loop {
-        let Some(tombstone) = queue_node.tombstone() else { return Ok(Err(())) };
+        let Some(tombstone) = queue_node.tombstone() else {
+            return Ok(WriteOutcome::QueueNodeDeleted);
+        };
         let path = tombstone.path.as_str();
         let text = tombstone.text.as_str();
 
@@ -116,7 +128,7 @@ async fn write_with_retries(
             // An earlier attempt was executed, and only its reply was lost.
             Some((data, version)) if data == text.as_bytes() => {
                 tombstone.version = Some(version);
-                return Ok(Ok(previous_holder));
+                return Ok(WriteOutcome::Written { previous_holder });
             }
             // A release removes the record, so its holder did not release the lock.
             Some((data, version)) => {
@@ -133,11 +145,11 @@ async fn write_with_retries(
         match client.multi([Op::check(&node_path, Version::ANY), write]).await {
             Ok(results) => {
                 tombstone.version = Some(version_after(&results));
-                return Ok(Ok(previous_holder));
+                return Ok(WriteOutcome::Written { previous_holder });
             }
             // The check has failed: the queue node was deleted.
             Err(error) if error.op_index() == Some(0) && error.kind() == ErrorKind::NoNode => {
-                return Ok(Err(()));
+                return Ok(WriteOutcome::QueueNodeDeleted);
             }
             Err(error) => {
                 *may_be_written |= error.outcome() == Outcome::Unknown;

@@ -18,7 +18,8 @@ use super::wait::Wait;
 use crate::error::LockError;
 use crate::guard::lock_order::{self, HeldLock};
 use crate::guard::renewal::renew;
-use crate::guard::{Guard, GuardParams, LockOptions, REVOKE, tombstone};
+use crate::guard::tombstone::{self, WriteOutcome};
+use crate::guard::{Guard, GuardParams, LockOptions, REVOKE};
 use crate::node::Mode;
 use crate::node::owner::belongs_to_session;
 use crate::node::queue_node::QueueNode;
@@ -274,8 +275,8 @@ impl LockQueue {
         if let Some(delay) = self.lock_delay {
             // Boxed, because this future is large, and few locks have a lock-delay.
             match Box::pin(tombstone::write(&mut node, delay)).await? {
-                Ok(previous_holder) => unclean_death = previous_holder,
-                Err(()) => {
+                WriteOutcome::Written { previous_holder } => unclean_death = previous_holder,
+                WriteOutcome::QueueNodeDeleted => {
                     node.log_deletion();
                     return Ok(None);
                 }
