@@ -41,6 +41,7 @@ impl Holders {
         while let Some(node) = walk.recv().await {
             match async { finder.lock_at(&node?).await }.await {
                 Ok(Some(lock)) if !(lock.holders.is_empty() && lock.waiters.is_empty()) => {
+                    // The workers of a queue only wait, so they do not count as a held lock.
                     is_empty &= lock.kind == Kind::QueueLine;
                     print(&lock, out);
                     out.flush_if_full().await?;
@@ -54,6 +55,7 @@ impl Holders {
                 }
             }
         }
+
         if is_empty && last_failure.is_none() && !out.is_json() {
             out.text(&format!("no lock is held at or below {}", self.path));
         }

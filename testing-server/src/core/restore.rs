@@ -106,6 +106,9 @@ impl Replica {
                 for path in paths {
                     self.tree.replay_delete(path, header.zxid);
                 }
+
+                // A transaction may lack the paths, so the session's remaining nodes are deleted,
+                // too.
                 let left = self.tree.ephemerals().of(header.session);
                 let left: Vec<Box<[u8]>> =
                     left.map(|id| self.tree.at(id).image.path().into()).collect();
@@ -115,6 +118,7 @@ impl Replica {
             }
             body => self.replay_change(body, header.zxid, header.time_ms),
         }
+
         self.advance_zxid(header.zxid);
         let digest = logged.digest.filter(|digest| digest.version == DIGEST_VERSION);
         self.digest_replayed(header.zxid, digest.map(|digest| digest.digest.cast_unsigned()));

@@ -93,6 +93,7 @@ fn answer(request: Request) -> io::Result<()> {
                 let why = format!("{file}: no such file or command; did you mean {meant}?");
                 return Err(invalid_input(why));
             }
+
             let config = configured(file)?;
             for note in config.notes() {
                 report(note);

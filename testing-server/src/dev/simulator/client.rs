@@ -80,6 +80,7 @@ impl Client {
         self.asked.clear();
         self.buffer.clear();
         self.watches.clear();
+
         let request = ConnectRequest {
             protocol_version: 0,
             last_zxid_seen: self.seen,
@@ -89,6 +90,7 @@ impl Client {
             read_only: None,
         };
         let mut bytes = frame(|out| request.encode(out));
+
         if self.lost_writes.is_none() {
             let requests = self.requests.behind_handshake(oracle);
             bytes.extend(self.put(now, requests));
