@@ -2,6 +2,7 @@
 //! is still held.
 
 use std::fmt;
+use std::num::ParseIntError;
 use std::str::FromStr;
 
 use znode::{Client, ErrorKind, InvalidPath, Op, Path, SessionId, Version, Zxid};
@@ -230,9 +231,9 @@ fn parse(text: &str) -> Result<Sequencer, &'static str> {
         "s" => Mode::Shared,
         _ => return Err("its second field, the mode, must be x or s"),
     };
-    let token = i64::from_str_radix(next_field()?, 16)
+    let token = parse_hex(next_field()?)
         .map_err(|_| "its third field, the token, must be a hexadecimal number without 0x")?;
-    let session = i64::from_str_radix(next_field()?, 16)
+    let session = parse_hex(next_field()?)
         .map_err(|_| "its fourth field, the session id, must be a hexadecimal number without 0x")?;
     let stated_checksum = next_field()?;
     let path = Path::parse(next_field()?)
@@ -244,6 +245,12 @@ fn parse(text: &str) -> Result<Sequencer, &'static str> {
         return Err("its checksum does not match");
     }
     Ok(sequencer)
+}
+
+/// Parses what `{:x}` prints, which is the two's complement of a negative number. The session ids
+/// of a server with an id from 128 are negative.
+fn parse_hex(digits: &str) -> Result<i64, ParseIntError> {
+    u64::from_str_radix(digits, 16).map(u64::cast_signed)
 }
 
 /// Computes the checksum of a sequencer's text. It is an FNV-1a hash, which detects accidental
@@ -262,12 +269,14 @@ mod tests {
     proptest! {
         #[test]
         fn displayed_sequencer_can_be_parsed(
-            token: i64, session: i64, is_shared: bool, name in "[a-z: ü-]{1,9}",
+            token: i64, session: i64, is_shared: bool, name in ".{1,9}",
         ) {
             let mode = if is_shared { Mode::Shared } else { Mode::Exclusive };
-            let path = Path::parse(&format!("/a/{name}")).unwrap();
-            let (token, session) = (Zxid(token.max(0)), SessionId(session.max(0)));
-            let sequencer = Sequencer { path, mode, token, session };
+            // A lock's node has a valid path, so the other characters are left out.
+            let name = name.replace(|c| Path::parse(&format!("/a{c}")).is_err(), "");
+            let path = Path::parse(&format!("/a/b{name}")).unwrap();
+            let sequencer =
+                Sequencer { path, mode, token: Zxid(token), session: SessionId(session) };
             let text = sequencer.to_string();
             prop_assert_eq!(format!("{text}\r\n").parse(), Ok(sequencer.clone()));
             prop_assert_eq!(text.parse(), Ok(sequencer));
@@ -278,6 +287,7 @@ mod tests {
             assert!(text.parse::<Sequencer>().is_err());
         }
 
+        /// The character is printable ASCII, so that the text stays one line of UTF-8.
         #[test]
         fn sequencer_with_one_wrong_character_is_refused(
             at in 0_usize..50, byte in 33_u8..127,

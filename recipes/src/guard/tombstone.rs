@@ -202,4 +202,13 @@ mod tests {
         }
         assert_eq!(UncleanDeath::parse(&[0xff, b' ']), None);
     }
+
+    /// A session id begins with the id of its server, here 200.
+    #[test]
+    fn stored_tombstone_with_a_negative_session_id_is_parsed() {
+        let text = "10 1:x:2dc6c100000004:c800000cce3e0000:c7bcd64f:/report/_c_0-lock-0000000000";
+        let death = UncleanDeath::parse(text.as_bytes()).unwrap();
+        assert_eq!(death.holder().session().0.cast_unsigned(), 0xc800_000c_ce3e_0000);
+        assert_eq!(death.text(), text);
+    }
 }
