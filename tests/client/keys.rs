@@ -67,6 +67,7 @@ proptest! {
         prop_assert_eq!(decode_key(&name), Ok(key));
     }
 
+    /// Only an escape could give a key a second name, and random text rarely has one.
     #[test]
     fn no_key_has_a_second_name(name in "(%[0-7C][0-9A-Fa-f]|[%aZ4é-]){0,3}") {
         match decode_key(&name) {

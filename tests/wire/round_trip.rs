@@ -50,6 +50,7 @@ macro_rules! round_trip {
     }};
 }
 
+/// Only the length of a character matters to the codec, so there are some of each length in UTF-8.
 fn text() -> impl Strategy<Value = String> {
     "[/a-zä-ü漢😀\\x00]{0,8}"
 }

@@ -35,6 +35,7 @@ enum Data {
 }
 
 fn node() -> impl Strategy<Value = Node> {
+    // Few characters, so that names are often valid, need escapes, or look like sequential ones.
     let name = "[a-c !\"\\\\.\u{a0}\u{202e}\u{2028}ü漢-]{1,3}(00000000[0-4][0-9])?";
     let name = name.prop_filter("reserved", |name| !matches!(&name[..], "." | ".."));
     let large = (select(&[b'x', 0xff][..]), 200_000..1_040_000_usize);

@@ -143,6 +143,7 @@ mod tests {
     }
 
     proptest! {
+        /// The names must be valid relative paths, which random text rarely is.
         #[test]
         fn node_names_can_be_decoded(names in btree_set("[a-z ü]{1,3}(/[a-z]{1,3}){0,2}", 0..9)) {
             prop_assert_eq!(decode_names(&encode_names(&names)), Some(names));

@@ -263,9 +263,10 @@ mod tests {
     }
 
     proptest! {
+        /// A participant's name has no slash and no control character.
         #[test]
         fn encoded_transaction_is_decoded_to_the_same_transaction(
-            names in btree_set("[a-z ü:-]{1,5}", 1..5), variant in 0_u8..10, ms: u64,
+            names in btree_set(r"[^/\p{Cc}]{1,5}", 1..5), variant in 0_u8..10, ms: u64,
             payload in vec(any::<u8>(), 0..20),
         ) {
             let record = record(names.into_iter().collect(), variant, ms, payload);

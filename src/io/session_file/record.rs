@@ -103,6 +103,7 @@ mod tests {
             prop_assert_eq!(Record::decode(content.as_bytes(), IDENTITY), Some(record));
         }
 
+        /// With few characters, the content often has fields, digits and wide characters together.
         #[test]
         fn foreign_content_is_ignored(content in "[ 0aä漢\n]{0,20}") {
             prop_assert_eq!(Record::decode(content.as_bytes(), IDENTITY), None);

@@ -331,6 +331,7 @@ mod tests {
     }
 
     proptest::proptest! {
+        /// The characters are those of the syntax, because random text fails at its first token.
         #[test]
         fn arbitrary_login_file_causes_no_panic(text in "[a-z{};=\"/* \n]{0,60}") {
             let _ = users(&text, "Server", &SystemProperties::default());

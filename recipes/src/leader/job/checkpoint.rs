@@ -228,6 +228,7 @@ mod tests {
     }
 
     proptest! {
+        /// A checkpoint holds only times from 1970 to the year 9999.
         #[test]
         fn each_time_is_read_as_it_was_written(time in 0..=TIME_MAX) {
             prop_assert_eq!(parse_time(&utc::iso(time)), Some(time));
