@@ -80,13 +80,39 @@ need_python() {
 }
 
 # Runs a command while Apache ZooKeeper runs, whose address it gets in ZNODE_TEST_CONNECT.
-with_apache() (
+with_apache() {
+    with_server start_standalone "$@"
+}
+
+# Does the same with a server whose numbers are large, as in an ensemble that has run for years.
+with_unusual_apache() {
+    with_server start_unusual "$@"
+}
+
+# `with_server START COMMAND…`: START gets a new directory, and prints the address of its server.
+with_server() (
     need_java
     directory=$(mktemp -d)
     trap 'tests/interop/zookeeper.sh stop "$directory"; rm -rf "$directory"' EXIT
-    address=$(tests/interop/zookeeper.sh start "$directory" forceSync=no)
-    ZNODE_TEST_CONNECT=$address "$@"
+    address=$("$1" "$directory")
+    ZNODE_TEST_CONNECT=$address "${@:2}"
 )
+
+start_standalone() {
+    tests/interop/zookeeper.sh start "$1" forceSync=no
+}
+
+# Starts an ensemble of one member. Its id makes the session ids negative, and its epoch makes the
+# zxids too large for a floating-point number to hold exactly.
+start_unusual() {
+    local id=200 epoch=3000000
+    mkdir -p "$1/data/version-2"
+    echo "$id" >"$1/data/myid"
+    echo "$epoch" >"$1/data/version-2/currentEpoch"
+    echo "$epoch" >"$1/data/version-2/acceptedEpoch"
+    ZK_KEEP_DATA=1 tests/interop/zookeeper.sh start "$1" forceSync=no standaloneEnabled=false \
+        initLimit=100 syncLimit=50 "server.$id=127.0.0.1:free:free"
+}
 
 # Runs a command while PostgreSQL runs on loopback. The command gets the connection string in
 # ZNODE_TEST_POSTGRES.

@@ -106,8 +106,9 @@ async fn the_configuration_contains_the_servers_of_an_ensemble() {
     let client = fixture.connect().await;
     let (config, _) = soon(client.get_config()).await.unwrap();
     let config = std::str::from_utf8(&config).unwrap();
-    let is_ensemble = std::env::var_os("ZNODE_TEST_CLUSTER").is_some();
-    assert_eq!(config.contains("server.1="), is_ensemble, "{config}");
+    // Only an election begins a new epoch.
+    let is_ensemble = soon(client.exists("/")).await.unwrap().unwrap().czxid.epoch() > 0;
+    assert_eq!(config.contains("server."), is_ensemble, "{config}");
     assert_eq!(config.is_empty(), !is_ensemble);
     drop(soon(client.get_config_watched()).await.unwrap());
     settle(&client).await;

@@ -26,7 +26,7 @@
 #
 # Each further argument is a line of zoo.cfg. The last line for a key counts, except for clientPort,
 # which `start` chooses. In `secureClientPort=free`, the script replaces `free` by a port, which is then
-# in DIR/zoo.cfg. This example is faster, but not durable:
+# in DIR/zoo.cfg. It does the same in `server.N=HOST:free:free`. This example is faster, but not durable:
 #
 #   zookeeper.sh start /tmp/zk forceSync=no
 #
@@ -384,7 +384,7 @@ free_port() {
 # The server's parser turns unknown keys into system properties `zookeeper.<key>`, so the names below do
 # not have that prefix.
 write_config() {
-    local dir="$1" port="$2" line
+    local dir="$1" port="$2" line quorum_port
     shift 2
     cat <<CONFIG
 dataDir=$dir/data
@@ -401,6 +401,10 @@ CONFIG
     for line in "$@"; do
         case "$line" in
         secureClientPort=free) line="secureClientPort=$(free_port)" ;;
+        server.*:free:free)
+            quorum_port="$(free_port "$port")"
+            line="${line%:free:free}:$quorum_port:$(free_port "$port" "$quorum_port")"
+            ;;
         esac
         printf '%s\n' "$line"
     done
