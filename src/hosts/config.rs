@@ -17,7 +17,7 @@ pub(crate) fn client_addresses(config: &str, scheme: Scheme) -> Vec<HostPort> {
 fn client_address(line: &str, scheme: Scheme) -> Option<HostPort> {
     let (key, value) = line.split_once('=')?;
     let server_id = key.trim().strip_prefix("server.")?;
-    if server_id.parse::<u32>().is_err() {
+    if server_id.parse::<i64>().is_err() {
         return None;
     }
 
@@ -74,6 +74,14 @@ mod tests {
         let plain = ["zk1:2181", "zk2:2182", "[fe80::3]:2183", "client4:2184", "zk5a:2185"];
         assert_eq!(hosts(Scheme::Tcp), plain);
         assert_eq!(hosts(Scheme::Tls), ["tls://secure4:2281"]);
+    }
+
+    #[test]
+    fn server_id_can_be_any_long_of_java() {
+        for id in [0, 255, 1 << 32, i64::MAX, -2] {
+            let config = format!("server.{id}=zk:2888:3888:participant;2181");
+            assert_eq!(client_addresses(&config, Scheme::Tcp), [HostPort::new("zk", 2181)], "{id}");
+        }
     }
 
     #[test]

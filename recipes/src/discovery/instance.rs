@@ -55,9 +55,10 @@ pub struct ServiceInstance {
     pub id: String,
     /// The host name or the IP address of the instance.
     pub address: Option<String>,
-    /// The port of the instance.
+    /// The port of the instance. A negative port, which Java services register for one that is
+    /// turned off, is read as `None`.
     pub port: Option<u16>,
-    /// The port of the instance for TLS.
+    /// The port of the instance for TLS. A negative one is read as `None`, too.
     pub ssl_port: Option<u16>,
     /// Other data of the instance, as JSON; `Null` if there is none.
     pub payload: Value,
@@ -274,8 +275,8 @@ impl ServiceInstance {
 
         // Other applications leave out keys, so all but the name and the id are optional.
         let address = string_field(&json, "address")?;
-        let port = optional_field(&json, "port", as_port)?;
-        let ssl_port = optional_field(&json, "sslPort", as_port)?;
+        let port = port_field(&json, "port")?;
+        let ssl_port = port_field(&json, "sslPort")?;
         let registration_time_utc = optional_field(&json, "registrationTimeUTC", Value::as_i64)?;
         let uri_spec = optional_field(&json, "uriSpec", UriSpec::from_json)?;
         let enabled = optional_field(&json, "enabled", Value::as_bool)?;
@@ -313,8 +314,12 @@ fn string_field(json: &Value, key: &str) -> Result<Option<String>, String> {
     optional_field(json, key, |value| value.as_str().map(str::to_owned))
 }
 
-fn as_port(value: &Value) -> Option<u16> {
-    u16::try_from(value.as_u64()?).ok()
+fn port_field(json: &Value, key: &str) -> Result<Option<u16>, String> {
+    match optional_field(json, key, Value::as_i64)? {
+        // Java services register -1 for a port that is turned off.
+        None | Some(..0) => Ok(None),
+        Some(port) => u16::try_from(port).map(Some).map_err(|_| invalid_field(json, key)),
+    }
 }
 
 /// Returns the error for a key whose value is invalid or missing.
@@ -396,6 +401,18 @@ mod tests {
     }
 
     #[test]
+    fn negative_port_is_read_as_no_port() {
+        let ports = |port: i32, ssl_port: i32| {
+            let json = format!(r#"{{"name":"a","id":"7","port":{port},"sslPort":{ssl_port}}}"#);
+            let instance = ServiceInstance::from_json(json.as_bytes()).unwrap();
+            (instance.port, instance.ssl_port)
+        };
+        assert_eq!(ports(-1, 443), (None, Some(443)));
+        assert_eq!(ports(80, -1), (Some(80), None));
+        assert_eq!(ports(0, i32::MIN), (Some(0), None));
+    }
+
+    #[test]
     fn invalid_instances_are_refused() {
         for json in [
             "",
@@ -405,7 +422,7 @@ mod tests {
             r#"{"name":"a"}"#,
             r#"{"name":"a","id":7}"#,
             r#"{"name":"a","id":"7","port":"80"}"#,
-            r#"{"name":"a","id":"7","port":-1}"#,
+            r#"{"name":"a","id":"7","port":80.5}"#,
             r#"{"name":"a","id":"7","sslPort":65536}"#,
             r#"{"name":"a","id":"7","serviceType":"ELASTIC"}"#,
             r#"{"name":"a","id":"7","registrationTimeUTC":"now"}"#,
