@@ -129,15 +129,15 @@ impl<R> Session<R> {
             self.last_ping = now.since(sent_at);
         }
 
-        self.retry_throttled_removal();
+        self.retry_throttled_removal(out);
     }
 
     /// Retries one removal of a watch that the server has throttled. That happens only after the
     /// server has replied to something else, so an overloaded server gets few retries.
     #[inline]
-    fn retry_throttled_removal(&mut self) {
+    fn retry_throttled_removal(&mut self, out: &mut Outbox<R>) {
         if let Some(removal) = self.watches.take_throttled() {
-            self.remove_at_server(removal, None);
+            self.remove_at_server(removal, None, out);
         }
     }
 
@@ -199,7 +199,7 @@ impl<R> Session<R> {
         let ReplyHeader { xid, zxid, error: code } = header;
         let response = Answer { xid, zxid, code, body: frame };
         if code != ErrorCode::ThrottledOp {
-            self.retry_throttled_removal();
+            self.retry_throttled_removal(out);
         }
 
         // Most replies concern only their caller.
@@ -244,12 +244,12 @@ impl<R> Session<R> {
             WatchEffect::Register(registration) => {
                 // The watcher may have been dropped while the request was in flight.
                 if let Some(removal) = self.watches.finish_registration(&registration, Some(code)) {
-                    self.remove_at_server(removal, None);
+                    self.remove_at_server(removal, None, out);
                 }
 
-                self.restore_shadowed_after_reply(&registration, code);
+                self.restore_shadowed_after_reply(&registration, code, out);
                 if code == ErrorCode::Ok {
-                    self.handle_mode_added(&registration);
+                    self.handle_mode_added(&registration, out);
                 }
             }
             WatchEffect::Remove { path, kind } if code == ErrorCode::Ok => {
@@ -259,8 +259,8 @@ impl<R> Session<R> {
                     out.push(Output::Notify(watcher, notice));
                 }
 
-                self.restore_shadowed(&path, kind);
-                self.handle_mode_removed(&path, kind);
+                self.restore_shadowed(&path, kind, out);
+                self.handle_mode_removed(&path, kind, out);
             }
             WatchEffect::Remove { .. } | WatchEffect::None => {}
         }

@@ -144,6 +144,7 @@ impl<R> Session<R> {
             read_only,
             early_refusals: VecDeque::new(),
             is_broken: false,
+            refuses_persistent_types: false,
             search_at,
         });
 

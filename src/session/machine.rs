@@ -16,13 +16,14 @@ use super::pending::Pending;
 use super::phase::{Destination, Phase, Waiting};
 use super::ruled_out::RuledOut;
 use super::sasl::Sasl;
+use super::shadowed_watches::PERSISTENT;
 use super::timers::Timers;
 use super::validity::Validity;
 use super::watches::{Removal, WatcherId, Watches};
 use crate::hosts::connect_string::HostPort;
 use crate::hosts::{Attempt, HostProvider};
 use crate::proto::requests::WatchesRequest;
-use crate::proto::{JutePut, OpCode, RequestHeader, SessionId, Xid, Zxid};
+use crate::proto::{JutePut, OpCode, RequestHeader, SessionId, WatcherType, Xid, Zxid};
 use crate::types::moment::Moment;
 use crate::types::secret::Secret;
 
@@ -514,7 +515,7 @@ impl<R> Session<R> {
     /// Removes a watcher. The caller gets its reply at once, unless the server must remove a watch.
     fn unwatch(&mut self, watcher: WatcherId, mut reply: Option<R>, out: &mut Outbox<R>) {
         if let Some(removal) = self.watches.release(watcher) {
-            reply = self.remove_at_server(removal, reply);
+            reply = self.remove_at_server(removal, reply, out);
         }
 
         if let Some(reply) = reply {
@@ -524,19 +525,32 @@ impl<R> Session<R> {
 
     /// Queues a request that removes a watch from the server. Returns `reply` if no request is
     /// necessary.
-    pub(super) fn remove_at_server(&mut self, removal: Removal, reply: Option<R>) -> Option<R> {
+    pub(super) fn remove_at_server(
+        &mut self,
+        removal: Removal,
+        reply: Option<R>,
+        out: &mut Outbox<R>,
+    ) -> Option<R> {
         let Removal { path, kind } = removal;
-        self.restore_shadowed(&path, kind);
+        self.restore_shadowed(&path, kind, out);
 
         // The server's watch has ended with the previous connection.
         if !matches!(self.phase, Phase::Connected(_)) {
             return reply;
         }
 
-        let mut body = Vec::new();
-        body.put(&WatchesRequest { path: (*path).into(), kind: kind.code() });
-        self.outgoing.push_internal(OpCode::RemoveWatches, body.into(), reply);
+        if PERSISTENT.contains(&kind) && self.can_skip_refusal(&path) {
+            return self.remove_without_type(&path, kind, reply, out);
+        }
+        self.queue_removal(&path, kind, reply);
         None
+    }
+
+    /// Queues a `removeWatches` request.
+    pub(super) fn queue_removal(&mut self, path: &str, kind: WatcherType, reply: Option<R>) {
+        let mut body = Vec::new();
+        body.put(&WatchesRequest { path: path.into(), kind: kind.code() });
+        self.outgoing.push_internal(OpCode::RemoveWatches, body.into(), reply);
     }
 }
 

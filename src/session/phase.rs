@@ -104,6 +104,9 @@ pub(super) struct Connected {
     pub(super) early_refusals: VecDeque<ReplyHeader>,
     /// Whether the connection has broken, so that it is useless to send anything.
     pub(super) is_broken: bool,
+    /// Whether the server has refused the watcher type of a persistent watch, as those before 3.9
+    /// do. The next connection tries again, because its server may be newer.
+    pub(super) refuses_persistent_types: bool,
     /// When the next search probe is due, to find a writable or nearer server. `NEVER` while such a
     /// probe is running, or if no server would be better.
     pub(super) search_at: Moment,

@@ -20,7 +20,8 @@ use crate::proto::requests::{SetWatchesRequest, WatchesRequest};
 use crate::proto::{Decoder, ErrorCode, JutePut, OpCode, WatcherType};
 
 /// The watcher types of persistent watches. Servers before 3.9 do not know these types in requests.
-const PERSISTENT: [WatcherType; 2] = [WatcherType::Persistent, WatcherType::PersistentRecursive];
+pub(super) const PERSISTENT: [WatcherType; 2] =
+    [WatcherType::Persistent, WatcherType::PersistentRecursive];
 
 impl<R> Session<R> {
     /// Returns the record to send for a request. If the request would set a one-shot watch at a
@@ -41,7 +42,12 @@ impl<R> Session<R> {
 
     /// Requests the one-shot watches that a persistent watch at this path has shadowed until now.
     /// `removed` is the type of the watches that are being removed there.
-    pub(super) fn restore_shadowed(&mut self, path: &str, removed: WatcherType) {
+    pub(super) fn restore_shadowed(
+        &mut self,
+        path: &str,
+        removed: WatcherType,
+        out: &mut Outbox<R>,
+    ) {
         let removes_persistent = removed == WatcherType::Any || PERSISTENT.contains(&removed);
         if !removes_persistent {
             return;
@@ -49,7 +55,7 @@ impl<R> Session<R> {
 
         // These one-shot watches were dropped while the persistent watch existed.
         for removal in self.watches.take_postponed(path) {
-            self.remove_at_server(removal, None);
+            self.remove_at_server(removal, None, out);
         }
 
         // Without a connection, no request is necessary. But `unshadow` still is: queued requests
@@ -96,6 +102,7 @@ impl<R> Session<R> {
         &mut self,
         registration: &Registration,
         code: ErrorCode,
+        out: &mut Outbox<R>,
     ) {
         let is_persistent =
             matches!(registration.want, Want::Persistent | Want::PersistentRecursive);
@@ -103,7 +110,7 @@ impl<R> Session<R> {
         let was_removed = self.watches.take_unshadowed(&registration.path);
 
         if was_removed || was_refused {
-            self.restore_shadowed(&registration.path, WatcherType::Persistent);
+            self.restore_shadowed(&registration.path, WatcherType::Persistent, out);
         }
     }
 
@@ -134,25 +141,36 @@ impl<R> Session<R> {
         let Ok(WatchesRequest { path, kind }) = Decoder::new(body).read() else {
             return Some(sent);
         };
-        if !PERSISTENT.iter().any(|watcher_type| watcher_type.code() == kind) {
+        let Some(kind) = PERSISTENT.into_iter().find(|known| known.code() == kind) else {
             return Some(sent);
-        }
+        };
+        self.record_refused_type();
 
+        if let Some(reply) = self.remove_without_type(&path, kind, sent.reply, out) {
+            out.push(Output::Reply(reply, Ok(Answer::empty(sent.xid))));
+        }
+        None
+    }
+
+    /// Removes a persistent watch from a server that does not know its type. Returns `reply` if the
+    /// caller need not wait for a request.
+    pub(super) fn remove_without_type(
+        &mut self,
+        path: &str,
+        kind: WatcherType,
+        reply: Option<R>,
+        out: &mut Outbox<R>,
+    ) -> Option<R> {
         // The client has no other watchers at the path, so it can remove all watches there.
-        if !self.watches.is_watched(&path) {
-            let mut retry = Vec::new();
-            retry.put(&WatchesRequest { path, kind: WatcherType::Any.code() });
-            self.outgoing.push_internal(OpCode::RemoveWatches, retry.into(), sent.reply);
+        if !self.watches.is_watched(path) {
+            self.queue_removal(path, WatcherType::Any, reply);
             return None;
         }
 
         // Otherwise one of the other watches replaces the persistent one at the server.
-        if kind == WatcherType::PersistentRecursive.code() {
-            self.restore_mode(&path, out);
+        if kind == WatcherType::PersistentRecursive {
+            self.restore_mode(path, out);
         }
-        if let Some(reply) = sent.reply {
-            out.push(Output::Reply(reply, Ok(Answer::empty(sent.xid))));
-        }
-        None
+        reply
     }
 }

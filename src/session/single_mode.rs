@@ -12,7 +12,8 @@
 //! | the removal of one watch removes or leaves another mode | the session sets the needed mode again |
 //!
 //! The session recognises such a server by its `MarshallingError` for the watcher types of
-//! persistent watches, and by its events, which have no zxid.
+//! persistent watches, and by its events, which have no zxid. The server logs errors for each such
+//! refusal, so a connection remembers the first one.
 
 use std::borrow::Cow;
 
@@ -20,6 +21,7 @@ use super::fallback::Create2;
 use super::input::{Registration, Want, WatchEffect};
 use super::machine::Session;
 use super::output::{Notice, Outbox, Output};
+use super::phase::Phase;
 use super::watched_path::WatchKind::{self, Child, Persistent, PersistentRecursive};
 use crate::proto::requests::{SetWatches2Request, WatchesRequest};
 use crate::proto::{Decoder, EventType, JutePut, OpCode, WatcherType};
@@ -28,22 +30,27 @@ use crate::types::path;
 
 impl<R> Session<R> {
     /// Handles a watch that the server has set, and that may have replaced another one.
-    pub(super) fn handle_mode_added(&mut self, registration: &Registration) {
+    pub(super) fn handle_mode_added(&mut self, registration: &Registration, out: &mut Outbox<R>) {
         let path = &registration.path;
         match registration.want {
             Want::PersistentRecursive => self.restore_child_watch(path),
             Want::Persistent if self.has_watch(path, PersistentRecursive) => {
-                self.queue_mode_check(path);
+                self.check_mode(path, out);
             }
             _ => {}
         }
     }
 
     /// Handles watches that the server has removed at a caller's request.
-    pub(super) fn handle_mode_removed(&mut self, path: &str, kind: WatcherType) {
+    pub(super) fn handle_mode_removed(
+        &mut self,
+        path: &str,
+        kind: WatcherType,
+        out: &mut Outbox<R>,
+    ) {
         let was_one_shot = matches!(kind, WatcherType::Data | WatcherType::Children);
         if was_one_shot && self.needed_mode(path).is_some() {
-            self.queue_mode_check(path);
+            self.check_mode(path, out);
         }
     }
 
@@ -64,12 +71,30 @@ impl<R> Session<R> {
         }
     }
 
-    /// Handles the refusal of a [mode check](Self::queue_mode_check), which shows that the server
+    /// Handles the refusal of a [mode check](Self::check_mode), which shows that the server
     /// keeps only one mode. `body` is the record of the request.
     pub(super) fn handle_mode_check_refused(&mut self, body: &[u8], out: &mut Outbox<R>) {
+        self.record_refused_type();
         if let Ok(WatchesRequest { path, .. }) = Decoder::new(body).read() {
             self.restore_mode(&path, out);
         }
+    }
+
+    /// Records that the current server does not know the watcher types of persistent watches.
+    pub(super) fn record_refused_type(&mut self) {
+        if let Phase::Connected(connected) = &mut self.phase {
+            connected.refuses_persistent_types = true;
+        }
+    }
+
+    /// Returns whether the session can act now as if the server had refused a persistent watcher
+    /// type at this path.
+    ///
+    /// While a request for a watch there has no reply, the session does not know which watches the
+    /// path needs. It then waits for a real refusal, which arrives after that reply.
+    pub(super) fn can_skip_refusal(&self, path: &str) -> bool {
+        matches!(&self.phase, Phase::Connected(connected) if connected.refuses_persistent_types)
+            && !self.watches.awaits_reply_at(path)
     }
 
     /// Sets the mode that the persistent watchers at a path need, on a server that keeps only one
@@ -118,10 +143,14 @@ impl<R> Session<R> {
     }
 
     /// Queues a `checkWatches` request, which a server refuses if it keeps only one mode per path.
-    fn queue_mode_check(&mut self, path: &str) {
+    /// If that is known already, restores the mode instead.
+    fn check_mode(&mut self, path: &str, out: &mut Outbox<R>) {
         // ClickHouse Keeper may not know the request.
         if self.create2 == Create2::Missing {
             return;
+        }
+        if self.can_skip_refusal(path) {
+            return self.restore_mode(path, out);
         }
 
         let mut body = Vec::new();

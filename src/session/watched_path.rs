@@ -112,7 +112,12 @@ impl Want {
 
 impl WatchedPath {
     pub(super) fn is_empty(&self) -> bool {
-        self.groups.is_empty() && self.expected == [0; SLOTS]
+        self.groups.is_empty() && !self.awaits_reply()
+    }
+
+    /// Returns whether a request that will set a watch has no reply yet.
+    pub(super) fn awaits_reply(&self) -> bool {
+        self.expected != [0; SLOTS]
     }
 
     /// Returns whether the path has watchers with this kind of watch.

@@ -195,6 +195,11 @@ impl Watches {
         self.paths.contains_key(path)
     }
 
+    /// Returns whether a request that will set a watch at this path has no reply yet.
+    pub(super) fn awaits_reply_at(&self, path: &str) -> bool {
+        self.paths.get(path).is_some_and(WatchedPath::awaits_reply)
+    }
+
     /// Returns the one-shot watches to remove at the server, because the persistent watch that has
     /// postponed their removal no longer exists.
     pub(super) fn take_postponed(&mut self, path: &str) -> Vec<Removal> {

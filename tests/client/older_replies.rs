@@ -74,6 +74,11 @@ async fn watch_children(client: &Client, peer: &mut Peer) -> OneshotWatcher {
 async fn refuse_watcher_type(peer: &mut Peer, op: OpCode) -> (usize, usize) {
     let xid = peer.expect(op).await.xid;
     peer.answer(xid, 5, ErrorCode::MarshallingError).await;
+    restored_modes(peer).await
+}
+
+/// Returns how many persistent and recursive watches the client's next request sets again.
+async fn restored_modes(peer: &mut Peer) -> (usize, usize) {
     let request = peer.expect(OpCode::SetWatches2).await;
     peer.answer(request.xid, 5, ErrorCode::Ok).await;
     let watches: SetWatches2Request<'_> = Decoder::new(&request.body).read().unwrap();
@@ -278,7 +283,8 @@ async fn persistent_and_recursive_watchers_share_the_one_watch_of_an_older_serve
         assert_eq!((event.kind, &event.path[..]), (kind, path));
     }
     drop(tree);
-    assert_eq!(refuse_watcher_type(&mut peer, OpCode::RemoveWatches).await, (1, 0));
+    // The connection remembers the first refusal.
+    assert_eq!(restored_modes(&mut peer).await, (1, 0));
     assert_eq!(soon(node.recv()).await, Some(WatchUpdate::Gap));
 }
 

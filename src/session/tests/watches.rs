@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::proto::WatcherType;
+use crate::proto::requests::WatchesRequest;
 
 #[test]
 fn watches_are_restored_before_queued_requests_are_sent() {
@@ -299,7 +300,83 @@ fn client_can_remove_persistent_watches_from_an_older_server() {
     assert_eq!(pair.log(), ["left Ok"]);
 }
 
+/// Such a server logs errors for each refusal. The next server may have been upgraded.
+#[test]
+fn only_the_same_connection_remembers_a_refused_watcher_type() {
+    let mut pair = Pair::after_refused_removal();
+    for want in [Want::Persistent, Want::PersistentRecursive] {
+        assert_eq!(pair.add_and_drop(want), WatcherType::Any.code());
+        pair.reply_to_oldest(ErrorCode::Ok);
+        assert_eq!(pair.log(), ["left Ok"]);
+    }
+
+    pair.step(Input::Broken);
+    pair.shake_hands(7);
+    for _ in 0..2 {
+        assert_eq!(pair.add_and_drop(Want::Persistent), WatcherType::Persistent.code());
+        pair.reply_to_oldest(ErrorCode::Ok);
+    }
+}
+
+#[test]
+fn remembered_refusal_keeps_the_other_watches_of_a_path() {
+    let mut pair = Pair::after_refused_removal();
+    pair.watch(1, "/a", Want::PersistentRecursive, "r");
+    pair.watch(2, "/a", Want::Persistent, "s");
+    pair.requests();
+    pair.reply_to_oldest(ErrorCode::Ok);
+    pair.reply_to_oldest(ErrorCode::Ok);
+    assert_eq!(pair.requests(), [(6, OpCode::SetWatches2)]);
+
+    pair.step(Input::Unwatch(WatcherId(1), Some("left")));
+    assert_eq!(pair.requests(), [(7, OpCode::SetWatches2)]);
+    assert_eq!(pair.log().last().unwrap(), "left Ok");
+}
+
+#[test]
+fn remembered_refusal_leaves_no_watch_behind_a_read_that_fails() {
+    let mut pair = Pair::after_refused_removal();
+    pair.watch(1, "/a", Want::Persistent, "r");
+    pair.reply_to_oldest(ErrorCode::Ok);
+    pair.watch(2, "/a", Want::Data, "s");
+    pair.step(Input::Unwatch(WatcherId(1), None));
+
+    pair.reply_to_oldest(ErrorCode::NoNode);
+    pair.reply_to_oldest(ErrorCode::MarshallingError);
+    assert_eq!(pair.last_removed_type(), WatcherType::Any.code());
+}
+
 impl Pair {
+    /// Returns a session whose server has refused to remove a persistent watch by its type.
+    fn after_refused_removal() -> Self {
+        let mut pair = Self::connected();
+        pair.add_and_drop(Want::Persistent);
+        pair.reply_to_oldest(ErrorCode::MarshallingError);
+        pair.reply_to_oldest(ErrorCode::Ok);
+        pair.log();
+        pair
+    }
+
+    /// Sets a watch, and drops its watcher. Returns the type in the request that removes the watch.
+    fn add_and_drop(&mut self, want: Want) -> i32 {
+        self.watch(1, "/a", want, "r");
+        self.reply_to_oldest(ErrorCode::Ok);
+        self.log();
+        self.step(Input::Unwatch(WatcherId(1), Some("left")));
+        self.last_removed_type()
+    }
+
+    fn last_removed_type(&mut self) -> i32 {
+        let frame = self.inbox.last().unwrap().clone();
+        assert_eq!(self.requests().last().unwrap().1, OpCode::RemoveWatches);
+        Decoder::new(&frame[8..]).read::<WatchesRequest<'_>>().unwrap().kind
+    }
+
+    fn reply_to_oldest(&mut self, code: ErrorCode) {
+        let xid = self.session.pending.front_xid().unwrap();
+        self.reply(xid, 5, code);
+    }
+
     /// Returns the paths of the reads that the server has received. The `bool` says whether the
     /// read asks for a watch.
     fn watches_asked(&mut self) -> Vec<(&'static str, bool)> {
