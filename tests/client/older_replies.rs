@@ -2,14 +2,17 @@
 //! replies, results without metadata, and events of servers that keep one watch for a path.
 
 use znode::proto::multi::{MultiOp, MultiRequest, MultiResponse, MultiResult};
-use znode::proto::replies::{Children2Reply, PathReply, StatReply};
-use znode::proto::requests::{SetWatches2Request, SetWatchesRequest};
+use znode::proto::replies::{
+    Children2Reply, Create2Reply, DataReply, NamesReply, PathReply, StatReply,
+};
+use znode::proto::requests::{CreateRequest, SetWatches2Request, SetWatchesRequest};
 use znode::proto::{ConnectResponse, Decoder, ErrorCode, JutePut, OpCode};
 use znode::{
     AddWatchMode, Client, CreateMode, Error, ErrorKind, EventType, OneshotWatcher, Op, OpResult,
     Outcome, PersistentWatcher, SessionId, Stat, Version, WatchUpdate, WatcherType, Zxid,
 };
-use znode_tests::support::spawn;
+use znode_recipes::Mutex;
+use znode_tests::support::{Capture, spawn};
 
 use crate::fixture::{next_event, soon};
 use crate::script::{Peer, Script, TIMEOUT_MS};
@@ -314,4 +317,36 @@ async fn error_names_fips_mode_if_the_server_does_not_begin_digest_md5() {
     let message = soon(connecting).await.unwrap().unwrap_err().to_string();
     assert!(message.contains("fips-mode=false"), "{message}");
     assert!(!message.contains("refused the user or the password"), "{message}");
+}
+
+/// Without TTL nodes, Apache's server can have the id 255. Its session ids then begin with the byte
+/// that marks a TTL node in its files.
+#[tokio::test(start_paused = true)]
+async fn holder_with_a_session_of_server_255_is_not_reported_as_ownerless() {
+    const HOLDER: &str = "_c_3f2a9c1e-07b4-4d5e-9a60-c81f55e2b7d3-lock-0000000000";
+
+    for (owner, is_reported) in [(0, true), (0xff00_000c_ce3e_0000_u64.cast_signed(), false)] {
+        let (log, _capturing) = Capture::start();
+        let (client, mut peer, _script) = Script::connected().await;
+        let waiter = spawn(Mutex::new(&client, "/a").lock());
+
+        let request = peer.expect(OpCode::Create2).await;
+        let create: CreateRequest<'_> = Decoder::new(&request.body).read().unwrap();
+        let path = format!("{}0000000001", create.path);
+        let created = Create2Reply { path: path.as_str().into(), stat: Stat::default() };
+        peer.answer_with(request.xid, 5, &created).await;
+
+        let xid = peer.expect(OpCode::GetChildren).await.xid;
+        let names = vec![HOLDER.into(), znode::path::name(&path).into()];
+        peer.answer_with(xid, 5, &NamesReply { names }).await;
+
+        let xid = peer.expect(OpCode::GetData).await.xid;
+        let stat = Stat { ephemeral_owner: SessionId(owner), ..Stat::default() };
+        peer.answer_with(xid, 5, &DataReply { data: None, stat }).await;
+
+        // The client pings only once it is idle.
+        peer.expect(OpCode::Ping).await;
+        assert_eq!(log.text().contains("belongs to no session"), is_reported, "{}", log.text());
+        waiter.abort();
+    }
 }

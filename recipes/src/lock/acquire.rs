@@ -21,7 +21,6 @@ use crate::guard::renewal::renew;
 use crate::guard::tombstone::{self, WriteOutcome};
 use crate::guard::{Guard, GuardParams, LockOptions, REVOKE};
 use crate::node::Mode;
-use crate::node::owner::belongs_to_session;
 use crate::node::queue_node::QueueNode;
 use crate::node::sequence::{ContenderNode, Naming, Predecessors, QueuePosition};
 use crate::support::debug::debug_fields;
@@ -340,7 +339,7 @@ impl LockQueue {
     pub(super) async fn watch(&self, path: &str) -> Result<Option<OneshotWatcher>, Error> {
         match self.client.retry_idempotent(|| self.client.get_data_watched(path)).await {
             Ok((_, stat, watcher)) => {
-                if !belongs_to_session(&stat) {
+                if !stat.is_ephemeral() {
                     self.warn_of_node_without_session(path);
                 }
                 Ok(Some(watcher))

@@ -15,7 +15,6 @@ use super::touch::Touch;
 use super::upkeep::{Lifetime, NodeSpec};
 use crate::error::RecipeError;
 use crate::node::owned_node::OwnedNode;
-use crate::node::owner::belongs_to_session;
 use crate::support::interruption::{Refusals, is_transient};
 use crate::support::retry::{ATTEMPTS_MAX, is_retryable};
 
@@ -202,7 +201,7 @@ impl Maintainer {
         }
 
         // A node that no session owns does not go away by itself, so waiting is pointless.
-        if !belongs_to_session(&stat) {
+        if !stat.is_ephemeral() {
             return Err(RecipeError::foreign(
                 &self.path,
                 "a node that is not ephemeral exists here; delete that node or use another path",
@@ -253,7 +252,7 @@ impl Maintainer {
         match self.kind {
             Kind::Ephemeral(_) => stat.ephemeral_owner == self.client.session_id(),
             // Servers do not report whether a node has a time to live (TTL).
-            Kind::Persistent | Kind::Ttl(_) => !belongs_to_session(stat),
+            Kind::Persistent | Kind::Ttl(_) => !stat.is_ephemeral(),
         }
     }
 

@@ -8,7 +8,6 @@ use znode::__private::read_after_sync;
 use znode::{Client, CreateMode, Error, ErrorKind, Version};
 
 use crate::error::RecipeError;
-use crate::node::owner::belongs_to_session;
 use crate::support::retry::races;
 
 /// The name of the child that is written to keep its parent from expiring. Curator uses the same
@@ -80,7 +79,7 @@ impl Touch {
                 .await
                 .map_err(|error| self.recipe_error(error))?;
             match existing {
-                Some(stat) if belongs_to_session(&stat) => {
+                Some(stat) if stat.is_ephemeral() => {
                     return Err(RecipeError::foreign(
                         &self.path,
                         "an ephemeral node exists here; delete that node or use another path",
@@ -113,7 +112,7 @@ impl Touch {
         // Sync first: a create request whose reply was lost may still be executed, and then the
         // child would remain.
         match read_after_sync(&self.client, &self.path, || self.client.exists(&self.path)).await? {
-            Some(stat) if !belongs_to_session(&stat) => {}
+            Some(stat) if !stat.is_ephemeral() => {}
             _ => return Ok(()),
         }
 

@@ -11,7 +11,6 @@ pub(crate) mod identity;
 mod layout;
 mod mode;
 pub(crate) mod owned_node;
-pub(crate) mod owner;
 pub(crate) mod queue_node;
 pub(crate) mod sequence;
 pub(crate) mod tombstone;
