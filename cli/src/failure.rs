@@ -46,10 +46,7 @@ Exit codes:
 /// What errors of the client and the recipes advise their callers to do in Rust, and what users of
 /// the command can do instead.
 const ADVICE: [(&str, &str); 11] = [
-    (
-        "create it, or let ConnectOptions::create_chroot do that",
-        "connect without this chroot, and create it as a node",
-    ),
+    ("create it; a chroot", "connect without this chroot, and create it as a node; a chroot"),
     ("pass credentials to ConnectOptions::auth", "`znode --help` explains how to set credentials"),
     ("set ConnectOptions::tls (crate feature `tls`)", "start another shell for these servers"),
     (", see ConnectOptions::request_len_max", ""),

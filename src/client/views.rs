@@ -26,6 +26,9 @@ impl Client {
     /// the new chroot, relative to the chroot of this client. The node at this path need not exist,
     /// and is not created.
     ///
+    /// No operation creates a chroot, and the servers remove empty containers, such as the parents
+    /// that a lock has created. So the chroot must be persistent, or have a persistent child.
+    ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
     /// let billing = client.with_chroot("/billing")?;

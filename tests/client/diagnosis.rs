@@ -89,6 +89,21 @@ async fn missing_chroot_is_named_in_errors_and_in_the_log() {
     assert!(text.lines().any(is_warning), "{text}");
 }
 
+/// The option creates only the chroot of the connect string, and only when the client connects.
+#[tokio::test]
+async fn error_of_a_missing_chroot_asks_for_a_persistent_node_and_not_for_an_option() {
+    let fixture = Fixture::start().await;
+    let client = fixture.connect_with(ConnectOptions::new().create_chroot(true)).await;
+    let view = client.with_chroot("/billing").unwrap();
+
+    let error = soon(view.ensure_path("/locks", Parents::Container)).await.unwrap_err().to_string();
+    for advice in ["must be persistent, or have a persistent child", "remove empty containers"] {
+        assert!(error.contains(advice), "{error}");
+    }
+    assert!(!error.contains("create_chroot"), "{error}");
+    assert_eq!(soon(client.exists("/billing")).await.unwrap(), None);
+}
+
 #[tokio::test]
 async fn ensure_path_fails_if_the_chroot_is_missing() {
     let fixture = Fixture::start().await;

@@ -73,7 +73,8 @@ async fn errors_of_the_client_say_what_a_user_of_the_command_can_do() {
         let mut create = fixture.program(arguments);
         create.env("ZNODE_CONNECT", format!("{}/missing", fixture.connect_string()));
         let refused = run(create, b"").await;
-        refused.failed(3, "connect without this chroot, and create it as a node\n");
+        refused.failed(3, "connect without this chroot, and create it as a node; ");
+        refused.failed(3, "a persistent child, because the servers remove empty containers\n");
     }
     let refused = fixture.run_with(&["create", "/a", "-"], &[b'x'; 1_100_000]).await;
     refused.failed(2, " are allowed\n");

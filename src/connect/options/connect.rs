@@ -170,7 +170,8 @@ impl ConnectOptions {
                         %session_id,
                         %chroot,
                         "the chroot of the connect string does not exist, so no node can be \
-                         created; create the chroot, or set ConnectOptions::create_chroot"
+                         created; create the chroot as a persistent node, or set \
+                         ConnectOptions::create_chroot"
                     );
                 }
             });

@@ -57,6 +57,9 @@ impl ConnectOptions {
     /// everything to everybody. Without this option, a missing chroot is logged as a warning, and
     /// creating nodes below it fails with [`NoNode`](crate::ErrorKind::NoNode).
     ///
+    /// An existing node is not changed. If it is a container, as Curator's namespace is, give it a
+    /// persistent child, because the servers remove empty containers.
+    ///
     /// ```no_run
     /// # async fn example() -> Result<(), znode::Error> {
     /// let options = znode::ConnectOptions::new().create_chroot(true);
