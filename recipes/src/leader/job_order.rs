@@ -9,7 +9,7 @@ pub(super) struct JobOrder {
     last_job: String,
     /// The names of the jobs that the current search has not tried yet, the next one first.
     untried: VecDeque<String>,
-    /// The number of jobs that were tried in this session.
+    /// The number of jobs that were tried in this session, since the last search that found none.
     tries: u64,
 }
 
@@ -24,15 +24,19 @@ impl JobOrder {
 
     /// Returns the name of the next job to try, or `None` if this search has tried all.
     pub(super) fn next_job(&mut self) -> Option<String> {
-        let name = self.untried.pop_front()?;
+        let Some(name) = self.untried.pop_front() else {
+            self.tries = 0;
+            return None;
+        };
         self.tries += 1;
         Some(name)
     }
 
     /// Records that another instance has the job that was tried last.
     ///
-    /// Instances that start together all try the same job first. If they went on in the same order,
-    /// they would race for each further job, too. So they go on at random places.
+    /// Instances that start together, or that one event wakes, all try the same job first. If they
+    /// went on in the same order, they would race for each further job, too. So they go on at
+    /// random places.
     pub(super) fn record_taken(&mut self, random: impl FnOnce() -> u64) {
         if self.tries == 1 && !self.untried.is_empty() {
             let place = random() % self.untried.len() as u64;
@@ -81,12 +85,20 @@ mod tests {
     }
 
     #[test]
-    fn only_the_first_job_of_a_session_causes_a_jump() {
+    fn search_after_an_acquisition_makes_no_jump() {
         let mut order = JobOrder::default();
         order.begin_search(Vec::new());
         assert_eq!(order.next_job(), None);
 
         assert_eq!(search(&mut order, "d", 2), "ad");
         assert_eq!(search(&mut order, "", 2), "eabcd");
+    }
+
+    #[test]
+    fn search_after_a_fruitless_one_goes_on_at_a_random_place() {
+        let mut order = JobOrder::default();
+        assert_eq!(search(&mut order, "", 0), "abcde");
+        assert_eq!(search(&mut order, "", 2), "adebc");
+        assert_eq!(search(&mut order, "e", 3), "ae");
     }
 }
