@@ -7,7 +7,8 @@ use super::retry_idempotent::is_transient_for_write;
 use crate::client::Client;
 use crate::error::{Error, ErrorKind};
 
-/// The number of paths for which a session remembers that it has logged an error.
+/// The number of paths for which a session remembers that it has logged an error. One more path
+/// makes it forget all, so a caller that retries must remember what it has logged.
 const PATHS_MAX: usize = 1000;
 
 /// The kind of the error that a session has logged last for each path.
@@ -16,15 +17,13 @@ struct Logged(Mutex<BTreeMap<String, ErrorKind>>);
 
 /// Logs that a deletion at `path` was refused, unless the same refusal was logged before.
 pub(super) fn log_failed_deletion(client: &Client, path: &str, error: &Error, message: &str) {
-    // A missing node is what the deletion wants, and the session logs its own failures.
-    if error.kind() == ErrorKind::NoNode || error.is_session_over() || is_transient_for_write(error)
-    {
+    if !is_worth_logging(error) {
         return;
     }
 
     let logged = client.session_local::<Logged>();
     let mut kinds = logged.0.lock().unwrap_or_else(PoisonError::into_inner);
-    if kinds.len() == PATHS_MAX {
+    if kinds.len() == PATHS_MAX && !kinds.contains_key(path) {
         kinds.clear();
     }
     let previous = kinds.insert(path.to_owned(), error.kind());
@@ -34,4 +33,10 @@ pub(super) fn log_failed_deletion(client: &Client, path: &str, error: &Error, me
     if previous != Some(error.kind()) {
         tracing::warn!(session_id = %client.session_id(), path, %error, "{message}");
     }
+}
+
+/// Returns whether the error of a deletion belongs in the log. A missing node is what the deletion
+/// wants, and the session logs its own failures.
+pub(super) fn is_worth_logging(error: &Error) -> bool {
+    error.kind() != ErrorKind::NoNode && !error.is_session_over() && !is_transient_for_write(error)
 }

@@ -17,7 +17,7 @@ use futures::{StreamExt, stream};
 
 pub use self::orphan::{CleanupOp, OrphanNode};
 pub use self::owners::Ownership;
-use super::failed_deletions::log_failed_deletion;
+use super::failed_deletions::{is_worth_logging, log_failed_deletion};
 use crate::client::Client;
 use crate::error::{Error, ErrorKind};
 use crate::types::backoff::Backoff;
@@ -139,7 +139,7 @@ async fn sweep_siblings(siblings: &mut VecDeque<OrphanNode>) {
     let names = match list_children(siblings).await {
         Ok(names) => names,
         Err(error) => {
-            if let Some(node) = siblings.front() {
+            if let Some(node) = siblings.front_mut() {
                 log_refusal(node, &error);
             }
             return;
@@ -155,12 +155,12 @@ async fn sweep_siblings(siblings: &mut VecDeque<OrphanNode>) {
         batch_len = CONCURRENCY_MAX;
 
         let results = join_all(batch.iter().map(|node| node.delete(&names))).await;
-        for (node, result) in batch.into_iter().zip(results) {
+        for (mut node, result) in batch.into_iter().zip(results) {
             match result {
                 Ok(true) => {}
                 Ok(false) => siblings.push_back(node),
                 Err(error) => {
-                    log_refusal(&node, &error);
+                    log_refusal(&mut node, &error);
                     remaining = 0;
                     siblings.push_back(node);
                 }
@@ -169,9 +169,10 @@ async fn sweep_siblings(siblings: &mut VecDeque<OrphanNode>) {
     }
 }
 
-/// Logs a refusal once for all nodes below a parent.
-fn log_refusal(node: &OrphanNode, error: &Error) {
-    if !node.is_logged {
+/// Logs a refusal once for all nodes below a parent, and never twice for one node.
+fn log_refusal(node: &mut OrphanNode, error: &Error) {
+    if !node.is_logged && is_worth_logging(error) {
+        node.is_logged = true;
         let message = "cannot delete a child that this client has given up; retrying";
         log_failed_deletion(&node.client, node.parent(), error, message);
     }

@@ -23,6 +23,7 @@
 //! | `paths`, `tree` | whole paths and subtrees, quotas |
 //! | `keys` | node names for arbitrary keys |
 //! | `proven` | writes that are proven after a lost reply |
+//! | `sweeper` | nodes whose deletion is refused; only on our server |
 //! | `transact` | transactions that are repeated after a conflict |
 //! | `features` | compressed data, and values of the user's own types |
 //! | `conversions` | tokens, versions and errors as other types |
@@ -81,6 +82,7 @@ mod started;
 mod stats;
 mod supervised;
 mod supervised_refusals;
+mod sweeper;
 mod tapped;
 mod transact;
 mod tree;

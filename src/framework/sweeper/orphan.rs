@@ -36,7 +36,7 @@ pub struct OrphanNode {
     /// The node can be created until this time.
     expected_until: Instant,
     cleanup_op: Option<CleanupOp>,
-    /// Whether the former owner has logged that the deletion was refused.
+    /// Whether the former owner or the sweeper has logged that the deletion was refused.
     pub(super) is_logged: bool,
     _reservation: Reservation,
 }
