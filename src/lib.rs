@@ -295,6 +295,7 @@ pub mod __private {
     pub use crate::error::whole_call::{may_have_changed, set_earlier_effect};
     pub use crate::framework::after_sync::{find_own, find_own_sequential, read_after_sync};
     pub use crate::framework::late::{LATE_MAX, SendMark};
+    pub use crate::framework::parents::ensure_path_reporting;
     pub use crate::framework::sweeper::{CleanupOp, OrphanNode, Ownership};
     pub use crate::framework::witness::node::{MakeParent, Witness};
     pub use crate::framework::witness::proof::{Finding, Proof, ProofStep, Proved, write};

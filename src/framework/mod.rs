@@ -35,7 +35,7 @@ mod transact;
 #[cfg(feature = "serde")]
 mod typed;
 
-mod parents;
+pub(crate) mod parents;
 
 mod create_or_set;
 

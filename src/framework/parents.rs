@@ -30,7 +30,7 @@ const UNREADABLE_MAX: usize = 64;
 /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
 /// use znode::Parents;
 ///
-/// client.ensure_path("/app/queues/mail", Parents::Container).await?; // deleted when empty
+/// client.ensure_path("/app/workers/eu", Parents::Container).await?; // deleted when empty
 /// client.ensure_path("/app/config", Parents::Persistent).await?;
 /// # Ok(())
 /// # }
@@ -126,11 +126,15 @@ impl Client {
     /// existing ancestors: if the server refuses a read with `NoAuth`, this also shows that the
     /// ancestor exists.
     ///
+    /// Keep recipes and data in separate trees. A lock or another recipe creates its path and the
+    /// missing ancestors as containers, which the servers delete with their data once they have no
+    /// children. This method does not make such a node persistent.
+    ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
     /// use znode::Parents;
     ///
-    /// client.ensure_path("/app/jobs/done", Parents::Container).await?;
+    /// client.ensure_path("/app/jobs/done", Parents::Persistent).await?;
     /// # Ok(())
     /// # }
     /// ```
@@ -143,8 +147,7 @@ impl Client {
     /// If the future is dropped, queued requests are still executed.
     #[doc(alias("mkdirs", "createContainers"))]
     pub async fn ensure_path(&self, path: &str, parents: Parents) -> Result<(), Error> {
-        let result = self.ensure_path_with(path, parents, |_| Ok(self.default_acl.to_vec())).await;
-        result.map_err(|error| error.within("ensure_path"))
+        ensure_path_reporting(self, path, parents, &|_| {}).await
     }
 
     /// Does what [`ensure_path`](Self::ensure_path) does, but each missing node gets the ACL that
@@ -158,6 +161,17 @@ impl Client {
         parents: Parents,
         acl: impl Fn(&str) -> Result<Vec<Acl>, Error> + Send + Sync,
     ) -> Result<(), Error> {
+        self.create_missing_with_retries(path, parents, acl, &|_| {}).await
+    }
+
+    /// Repeats [`create_missing`](Self::create_missing) after lost replies and races.
+    async fn create_missing_with_retries(
+        &self,
+        path: &str,
+        parents: Parents,
+        acl: impl Fn(&str) -> Result<Vec<Acl>, Error> + Send + Sync,
+        on_container: &(impl Fn(&Created) + Sync),
+    ) -> Result<(), Error> {
         path::validate(path).map_err(|invalid| Error::invalid_path("ensure_path", invalid))?;
 
         let mut backoff = RetryBackoff::new(0);
@@ -166,10 +180,13 @@ impl Client {
         loop {
             let result = match parents {
                 Parents::Persistent => {
-                    self.create_missing(path, CreateMode::Persistent, &acl).await
+                    self.create_missing(path, CreateMode::Persistent, &acl, on_container).await
                 }
                 Parents::Container => {
-                    self.with_container_mode(|mode| self.create_missing(path, mode, &acl)).await
+                    self.with_container_mode(|mode| {
+                        self.create_missing(path, mode, &acl, on_container)
+                    })
+                    .await
                 }
             };
 
@@ -194,6 +211,7 @@ impl Client {
         path: &str,
         mode: CreateMode,
         acl: &(impl Fn(&str) -> Result<Vec<Acl>, Error> + Send + Sync),
+        on_container: &(impl Fn(&Created) + Sync),
     ) -> Result<(), Error> {
         // This method never creates the chroot, so it can only check that the chroot exists.
         if path == "/" && !self.chroot().is_root() {
@@ -246,15 +264,35 @@ impl Client {
         }
 
         for result in join_all(creates).await {
-            // Another client may have created the node since the lookup.
-            if let Err(error) = result
-                && error.kind() != ErrorKind::NodeExists
-            {
-                return Err(error);
+            match result {
+                Ok(created) if mode == CreateMode::Container => on_container(&created),
+                Ok(_) => {}
+                // Another client has created the node since the lookup.
+                Err(error) if error.kind() == ErrorKind::NodeExists => {}
+                Err(error) => return Err(error),
             }
         }
         Ok(())
     }
+}
+
+/// Does what [`Client::ensure_path`] does, and calls `on_container` with each container whose
+/// creation a server confirms.
+///
+/// # Errors
+/// As `ensure_path`.
+///
+/// # Cancel safety
+/// As `ensure_path`.
+pub async fn ensure_path_reporting(
+    client: &Client,
+    path: &str,
+    parents: Parents,
+    on_container: &(impl Fn(&Created) + Sync),
+) -> Result<(), Error> {
+    let acl = |_: &str| Ok(client.default_acl.to_vec());
+    let result = client.create_missing_with_retries(path, parents, acl, on_container).await;
+    result.map_err(|error| error.within("ensure_path"))
 }
 
 /// The nodes for which a server has denied `exists` in this session, by their paths on the server.

@@ -14,6 +14,7 @@ use super::deferred_writes::DeferredWrite;
 use super::lost::LostReason;
 use super::validity::Validity;
 use crate::error::LockError;
+use crate::node::new_containers::NewContainers;
 use crate::support::debug::debug_fields;
 
 /// A client whose writes take effect only while a lock is held. A former holder cannot change
@@ -92,6 +93,8 @@ pub struct GuardedReply<T> {
     /// The number of checks before the caller's operations.
     checks: usize,
     lock: Arc<str>,
+    /// Empty, and so without an allocation, if the parents of all locks have existed.
+    new_containers: Vec<Arc<NewContainers>>,
 }
 
 enum WriteState {
@@ -187,6 +190,10 @@ impl GuardedClient {
     /// Writes the data of a node while the lock is held; see
     /// [`Client::set_data`](znode::Client::set_data).
     ///
+    /// Store no data at the lock's path or above it. The lock creates these nodes as containers if
+    /// they are missing, and the servers delete a container with its data once it has no children.
+    /// If this acquisition has created the node, the write logs a warning, once per session.
+    ///
     /// # Errors
     /// As [`create`](Self::create).
     pub fn set_data(
@@ -240,7 +247,13 @@ impl GuardedClient {
             (None, None) => WriteState::Queued(self.validities[0].writer().multi(ops)),
             (None, Some(grace)) => self.send_or_defer(ops.collect(), grace),
         };
-        GuardedReply { state, convert, checks: self.checks.len(), lock: Arc::clone(&self.lock) }
+        GuardedReply {
+            state,
+            convert,
+            checks: self.checks.len(),
+            lock: Arc::clone(&self.lock),
+            new_containers: self.validities.iter().filter_map(Validity::new_containers).collect(),
+        }
     }
 
     /// Begins a write that can wait for a connection for up to `grace`.
@@ -280,7 +293,7 @@ impl<T> Future for GuardedReply<T> {
     /// # Panics
     /// If the future is polled again after it was ready.
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let Self { state, convert, checks, lock } = &mut *self;
+        let Self { state, convert, checks, lock, new_containers } = &mut *self;
         let mut results = match state {
             WriteState::Lost(reason) => return Poll::Ready(Err(LockError::lost(lock, *reason))),
             WriteState::Queued(reply) => ready!(reply.poll_unpin(cx))
@@ -296,6 +309,9 @@ impl<T> Future for GuardedReply<T> {
         }
 
         let caller_results = results.split_off(*checks);
+        for containers in new_containers {
+            containers.warn_of_data(&caller_results);
+        }
         Poll::Ready(convert(caller_results).ok_or_else(|| LockError::unexpected(lock)))
     }
 }

@@ -18,7 +18,7 @@ use std::future::Future;
 use std::mem;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
 use futures::future::ready;
@@ -31,6 +31,7 @@ use znode::{
 use super::exhaustion;
 use super::layout::NameOptions;
 use super::mode::Mode;
+use super::new_containers::NewContainers;
 use super::sequence::Naming;
 use super::tombstone::Tombstone;
 use crate::support::retry::{empty_if_no_node, is_retryable};
@@ -71,6 +72,8 @@ struct Node {
     sent_at: SendMark,
     /// The kind of node that is created for a missing parent. `None` if parents are not created.
     parents: Option<Parents>,
+    /// `None` unless this acquisition has found a parent missing.
+    new_containers: Option<Arc<NewContainers>>,
     state: State,
     reservation: Reservation,
     /// The record that this client is the holder of the lock. It is deleted in the transaction that
@@ -147,6 +150,12 @@ impl QueueNode {
         self
     }
 
+    /// Takes over the containers that an earlier step of the same acquisition has created.
+    pub(crate) fn with_new_containers(mut self, containers: Option<Arc<NewContainers>>) -> Self {
+        self.node.new_containers = containers;
+        self
+    }
+
     /// Creates a handle for a queue node that exists, at `path` and with this fencing token.
     pub(crate) fn existing(client: &Client, path: String, token: Zxid) -> Self {
         let mut queue_node = Self::absent(client, path.clone());
@@ -162,6 +171,7 @@ impl QueueNode {
             prefix,
             sent_at: SendMark::default(),
             parents: None,
+            new_containers: None,
             state: State::Absent,
             reservation: Reservation::default(),
             tombstone: None,
@@ -260,6 +270,19 @@ impl QueueNode {
     /// Returns the path of the parent, whose children are the queue nodes of all contenders.
     pub(crate) fn parent(&self) -> &str {
         self.node.parent()
+    }
+
+    /// Returns the containers that this acquisition has created.
+    pub(crate) fn new_containers(&self) -> Option<Arc<NewContainers>> {
+        self.node.new_containers.clone()
+    }
+
+    /// Records that the recipe has a checkpoint beside the lock. That node is persistent, so the
+    /// servers keep the containers above it, with their data.
+    pub(crate) fn note_checkpoint(&self) {
+        if let Some(containers) = &self.node.new_containers {
+            containers.forget_ancestors();
+        }
     }
 
     /// Returns the tombstone, the record of the lock's holder, which is updated in the same
@@ -568,6 +591,7 @@ impl Node {
             guid_tail_at: self.guid_tail_at,
             sent_at: self.sent_at,
             parents: self.parents,
+            new_containers: None,
             state,
             reservation: mem::take(&mut self.reservation),
             tombstone: self.tombstone.take(),

@@ -6,6 +6,7 @@
 
 use std::iter::successors;
 use std::mem;
+use std::sync::Arc;
 
 use futures::future::{OptionFuture, join, join_all};
 use znode::__private::{OrphanNode, find_own_sequential};
@@ -15,6 +16,7 @@ use znode::{
 };
 
 use super::{Node, State, guid_tail};
+use crate::node::new_containers::NewContainers;
 
 /// How often a request can find the parent missing before it fails. After the first four times,
 /// another client has deleted the parent again.
@@ -67,12 +69,16 @@ impl Node {
                     Some(Ancestors::Requested) | None => 1,
                 };
 
+                let client = self.client.clone();
+                let parent = self.parent().to_owned();
+                let containers =
+                    self.new_containers.get_or_insert_with(|| NewContainers::new(&client, &parent));
                 if misses <= PIPELINED_MAX {
-                    let client = self.client.clone();
-                    let parent = self.parent().to_owned();
-                    pipelined = Some(create_ancestors(client, parent, parents, missing_levels));
+                    let containers = Arc::clone(containers);
+                    pipelined =
+                        Some(create_ancestors(client, parent, parents, missing_levels, containers));
                 } else {
-                    Box::pin(self.client.ensure_path(self.parent(), parents)).await?;
+                    Box::pin(containers.ensure_path(&client, &parent, parents)).await?;
                 }
             } else {
                 // The request may have been executed. A second node would block the wait queue.
@@ -158,15 +164,15 @@ async fn create_ancestors(
     path: String,
     parents: Parents,
     levels: usize,
+    containers: Arc<NewContainers>,
 ) -> Ancestors {
     let upwards = successors(Some(path.as_str()), |path| znode::path::parent(path));
     let paths: Vec<_> = upwards.filter(|path| *path != "/").take(levels).collect();
 
+    let create = |mode| create_top_down(&client, &paths, mode, &containers);
     let created = match parents {
-        Parents::Persistent => create_top_down(&client, &paths, CreateMode::Persistent).await,
-        Parents::Container => {
-            client.with_container_mode(|mode| create_top_down(&client, &paths, mode)).await
-        }
+        Parents::Persistent => create(CreateMode::Persistent).await,
+        Parents::Container => client.with_container_mode(create).await,
     };
     let Err(error) = created else { return Ancestors::Requested };
 
@@ -187,9 +193,15 @@ async fn create_top_down(
     client: &Client,
     paths: &[&str],
     mode: CreateMode,
+    containers: &NewContainers,
 ) -> Result<Created, Error> {
     let replies: Vec<_> = paths.iter().rev().map(|path| client.create(path, "", mode)).collect();
     let mut results = join_all(replies).await;
+    if mode == CreateMode::Container {
+        for created in results.iter().flatten() {
+            containers.record(created);
+        }
+    }
 
     let deepest = results.iter().rposition(|result| !result.as_ref().is_err_and(lacks_parent));
     results.swap_remove(deepest.unwrap_or(0))
