@@ -1,6 +1,7 @@
 //! Exploration finds typical mistakes in tests that name no fault, and passes their corrections.
 
 mod billing;
+mod containers;
 mod ensemble;
 mod external;
 mod guide;

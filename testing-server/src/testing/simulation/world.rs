@@ -370,6 +370,11 @@ impl World {
     /// It also waits until the sessions of [killed](crate::RunningProgram::kill) programs have
     /// expired.
     ///
+    /// In an exploration, it then removes the containers whose data the servers would delete within
+    /// minutes, such as a balance at the path of a released lock. These are the containers that
+    /// have had a child, have non-empty data from a `set_data`, and have only removable containers
+    /// below them.
+    ///
     /// # Cancel safety
     /// Dropping the future only ends the wait.
     pub async fn after_faults(&self) {
@@ -378,6 +383,10 @@ impl World {
         }
         self.until(|state| state.is_over.then_some(())).await;
         self.after_kills().await;
+
+        if let Some(explorer) = self.explorer() {
+            explorer.remove_written_containers(self.cluster()).await;
+        }
     }
 
     /// Returns the number of frames that a client has sent, including connect requests, or zero if

@@ -70,6 +70,8 @@ pub(super) struct State {
     pub(super) has_other_follower: bool,
     /// Whether the test has begun its final checks.
     pub(super) is_closed: bool,
+    /// The containers that were removed with their data before these checks.
+    pub(super) lost_containers: BTreeSet<String>,
     /// The number of requests of the test's own clients that have no reply yet.
     pub(super) test_requests: usize,
 }
@@ -156,7 +158,13 @@ impl Explorer {
         let state = self.lock();
         let has_delay = state.stage != Stage::NoDelay;
         let meanwhile = if has_delay { Some(state.meanwhile.clone()) } else { None };
-        FailedRun { name: self.name.clone(), faults, meanwhile, ..FailedRun::default() }
+        FailedRun {
+            name: self.name.clone(),
+            faults,
+            meanwhile,
+            lost_containers: state.lost_containers.iter().cloned().collect(),
+            ..FailedRun::default()
+        }
     }
 
     /// Lets no fault begin any more, and waits until those that have begun are repaired.

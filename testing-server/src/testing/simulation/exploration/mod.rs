@@ -17,6 +17,7 @@
 //! | [`injector`] | injects a fault, describes it, and repairs it |
 //! | [`outage`] | does that for an expiry and its variants |
 //! | [`cut_off`], [`slow_commit`] | do it for the extra faults between servers |
+//! | [`containers`] | removes the containers with written data, before the checks of the test |
 //! | [`report`], [`progress`] | the result, the report of a failure, and the lines before them |
 //!
 //! # Adding a fault
@@ -30,6 +31,7 @@
 //!   the arrival of the data that it depends on, never for a time that should be enough.
 //! - A sample must have each kind of fault. A kill by the test itself does not count as a fault.
 
+mod containers;
 mod coverage;
 mod cut_off;
 mod explorer;

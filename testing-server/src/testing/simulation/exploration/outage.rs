@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
+use super::containers::is_used_container;
 use super::cut_off::CutOff;
 use super::explorer::Explorer;
 use super::injector::{AFTER_EXPIRY, Injector};
 use super::run_name::Variant;
-use crate::core::tree::containers::OwnerKind;
 use crate::testing::server::TestingServer;
 use crate::testing::simulation::simulated_link::{Direction, SimulatedLink};
 
@@ -139,15 +139,14 @@ impl Injector<'_> {
     }
 }
 
-/// Returns the containers that have lost their last child. Servers keep those that never had one.
+/// Returns the containers that have lost their last child.
 fn empty_containers(server: &TestingServer) -> Vec<String> {
     let engine = server.shared().lock();
     let tree = &engine.core.replica.tree;
 
     let mut paths = Vec::new();
     for node in tree.reapable_nodes().map(|id| tree.at(id)) {
-        let is_container = matches!(OwnerKind::of(node.owner), OwnerKind::Container);
-        if is_container && node.cversion > 0 && node.children().is_empty() {
+        if is_used_container(node) && node.children().is_empty() {
             paths.push(String::from_utf8_lossy(node.image.path()).into_owned());
         }
     }

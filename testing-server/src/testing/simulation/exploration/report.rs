@@ -20,6 +20,12 @@ const GUID_SHOWN: usize = 4;
 const RACE: &str =
     "this is a race with another client, or with a timeout: one slow request is enough";
 
+/// The number of removed containers that a report names.
+const CONTAINERS_SHOWN: usize = 8;
+
+const DATA_IN_CONTAINER: &str = "real servers do that within minutes once a container has no \
+    children; recipes create their paths as containers, so keep recipes and data in separate trees";
+
 /// What a successful exploration has tried. Its text also names each kind of run that a limit has
 /// left out, with the setting that adds it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -103,6 +109,8 @@ pub(in crate::testing::simulation) struct FailedRun {
     pub(super) faults: Vec<String>,
     /// Is set if the first fault is a delay.
     pub(super) meanwhile: Option<Meanwhile>,
+    /// The containers that were removed with their data before the checks of the test.
+    pub(super) lost_containers: Vec<String>,
     /// For a race: the run with another fault that has failed first, in the same way.
     pub(super) found_by: Option<Box<Self>>,
     /// Whether the run has failed at something that no simulation can do.
@@ -122,6 +130,13 @@ impl FailedRun {
         let mut lines = Vec::new();
         if self.is_woken_by_thread {
             lines.push(format!("the cause may be the test itself: {WOKEN_BY_THREAD}"));
+        }
+
+        for path in self.lost_containers.iter().take(CONTAINERS_SHOWN) {
+            lines.push(format!("the servers removed the container {path} with its data"));
+        }
+        if !self.lost_containers.is_empty() {
+            lines.push(DATA_IN_CONTAINER.to_owned());
         }
 
         let meanwhile = self.meanwhile.as_ref().map(Meanwhile::to_string).unwrap_or_default();
