@@ -263,6 +263,22 @@ mod tests {
         assert!(error.to_string().contains("did not prove that it knows the password"));
     }
 
+    /// The proof is that of the example of RFC 2831.
+    #[test]
+    fn proof_of_another_length_is_refused() {
+        const PROOF: &str = "ea40f60335c427b5527b84dbabcdfffd";
+
+        for proof in [PROOF, "", &PROOF[..31], &format!("{PROOF}0")] {
+            let chris = DigestMd5::new("chris", "secret").digest_uri("imap/elwood.innosoft.com");
+            let mut talk = conversation(chris, "OA6MHXh6VqTrRk");
+            let challenge = b"realm=elwood.innosoft.com,nonce=OA6MG9tEQGm2hh,algorithm=md5-sess";
+            talk.answer(Some(challenge)).unwrap();
+
+            let step = talk.answer(Some(format!("rspauth=\"{proof}\"").as_bytes()));
+            assert_eq!(step.is_ok(), proof == PROOF, "{proof:?}");
+        }
+    }
+
     #[test]
     fn unsupported_challenges_are_refused() {
         for challenge in [

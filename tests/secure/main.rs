@@ -16,6 +16,7 @@
 //! | `sasl` | authentication by SASL, without sending the password |
 //! | `secrets`, `traced` | secrets in logs and errors; requests in logs and metrics |
 //! | `server_names` | the name that a client sends in its handshake |
+//! | `signatures` | peers that have a trusted certificate, but not its key |
 //! | `silent_peers` | what a server logs about clients and other servers that do not answer |
 //! | `spans` | the spans of operations and recipes |
 //! | `stores` | formats of certificates and keys for servers, including Java's |
@@ -37,6 +38,7 @@ mod reload;
 mod sasl;
 mod secrets;
 mod server_names;
+mod signatures;
 mod silent_peers;
 mod spans;
 mod stores;

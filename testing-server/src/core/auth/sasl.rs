@@ -272,6 +272,21 @@ mod tests {
     }
 
     #[test]
+    fn response_of_another_length_is_refused() {
+        let challenge = b"realm=\"zk-sasl-md5\",nonce=\"one\",algorithm=md5-sess";
+        let step = client("bob", "secret").answer(Some(challenge));
+        let Ok(SaslStep::Send(message)) = step else { panic!("{step:?}") };
+        let message = String::from_utf8(message).unwrap();
+        let right = &message.split_once("response=").unwrap().1[..32];
+
+        for response in [right, "", &right[..31], &format!("{right}0")] {
+            let changed = message.replace(right, &format!("\"{response}\""));
+            let checked = check(&logins(), changed.as_bytes(), "one");
+            assert_eq!(checked.is_ok(), response == right, "{changed}");
+        }
+    }
+
+    #[test]
     fn login_for_another_identity_is_refused() {
         let log_in = |authzid: &str| {
             let exchange = Exchange {
