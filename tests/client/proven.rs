@@ -1,11 +1,16 @@
 //! Writes whose reply is lost. The client finds out whether they have taken effect, and repeats
 //! them if not. If it cannot find out, it reports an unknown outcome.
 
-use znode::proto::OpCode;
-use znode::{Client, ConnectOptions, CreateMode, ErrorKind, Op, Outcome, SessionId, Version, path};
+use znode::__private::read_after_sync;
+use znode::proto::replies::{DataReply, PathReply};
+use znode::proto::{ErrorCode, OpCode};
+use znode::{
+    Client, ConnectOptions, CreateMode, ErrorKind, Op, Outcome, SessionId, Stat, Version, path,
+};
 
 use crate::drop_everywhere::{drop_at_every_await, nothing_protected};
 use crate::fixture::{Fixture, disconnect, expire, is_pending, soon};
+use crate::script::Script;
 use znode_testing::{InstanceSpec, TestingServer};
 use znode_tests::support::{Wire, spawn};
 
@@ -386,4 +391,25 @@ async fn updates_and_proven_writes_can_be_dropped_at_every_await() {
         client.set_data_proven("/n", "x", &read).await
     };
     drop_at_every_await(&fixture, &ops, make, async |_, _| {}).await;
+}
+
+/// Without the `sync`, a follower may not have the write whose reply was lost.
+#[tokio::test(start_paused = true)]
+async fn read_behind_a_throttled_sync_is_repeated() {
+    let (client, mut peer, _script) = Script::connected().await;
+    let reply = |data| DataReply { data: Some(data), stat: Stat::default() };
+    spawn(async move {
+        let xid = peer.expect(OpCode::Sync).await.xid;
+        peer.answer(xid, 5, ErrorCode::ThrottledOp).await;
+        let xid = peer.expect(OpCode::GetData).await.xid;
+        peer.answer_with(xid, 5, &reply(b"old")).await;
+
+        let xid = peer.expect(OpCode::Sync).await.xid;
+        peer.answer_with(xid, 6, &PathReply { path: "/a".into() }).await;
+        let xid = peer.expect(OpCode::GetData).await.xid;
+        peer.answer_with(xid, 6, &reply(b"new")).await;
+    });
+
+    let (data, _) = soon(read_after_sync(&client, "/a", || client.get_data("/a"))).await.unwrap();
+    assert_eq!(data, "new");
 }

@@ -432,8 +432,9 @@ impl Delivery {
     }
 
     /// Returns whether the transaction that removes the item was executed, although its reply was
-    /// lost. This transaction deletes the worker's claim and the item together, and no other client
-    /// deletes the claim of a live session.
+    /// lost. This transaction deletes the worker's claim and the item together. A missing claim
+    /// alone proves nothing: an operator can delete it, and so can a late `nack` that this client
+    /// has sent for an earlier delivery of the item.
     async fn was_removed(&self) -> Result<bool, Error> {
         let client = &self.paths.client;
         let path = self.claim.path();

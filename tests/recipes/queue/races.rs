@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use tokio::task::yield_now;
 use znode::proto::OpCode;
-use znode::{Acl, Client, CreateMode, Version};
-use znode_recipes::{Delivery, Item, Queue, SimpleQueue};
+use znode::{Acl, Client, CreateMode, Op, Version};
+use znode_recipes::{Delivery, Item, Queue, RecipeErrorKind, SimpleQueue};
 
-use crate::fixture::{Fixture, is_pending, soon};
+use crate::fixture::{CUTS, Fixture, is_pending, soon};
 
 const QUEUE: &str = "/queues/one";
 const CLAIMS: &str = "/queues/one-locks";
@@ -95,6 +95,26 @@ async fn returning_an_item_twice_does_not_affect_its_next_consumer() {
         assert_eq!(claims(&other).await, 1);
         assert!(soon(queue(&client).try_take()).await.unwrap().is_none());
         soon(next.ack()).await.unwrap();
+    }
+}
+
+/// An acknowledgement deletes both nodes, so one missing node does not prove that it was executed.
+#[tokio::test]
+async fn ack_without_a_reply_fails_if_another_client_has_deleted_the_claim_or_the_item() {
+    for (cut, parent) in CUTS.into_iter().flat_map(|cut| [(cut, CLAIMS), (cut, QUEUE)]) {
+        let fixture = Fixture::start().await;
+        let (client, wire) = fixture.connect_wired().await;
+        let other = fixture.connect().await;
+        put(&other, &["a"]).await;
+        let name = soon(other.get_children(QUEUE)).await.unwrap().remove(0);
+        let delivery = soon(queue(&client).take()).await.unwrap();
+        soon(other.delete(&format!("{parent}/{name}"), Version::ANY)).await.unwrap();
+
+        cut(&wire, OpCode::Multi);
+        let done = Op::create("/done", "", CreateMode::Persistent);
+        let error = soon(delivery.ack_with([done])).await.unwrap_err();
+        assert_eq!(error.kind(), RecipeErrorKind::Lost, "{error}");
+        assert_eq!(soon(other.exists("/done")).await.unwrap(), None);
     }
 }
 
