@@ -56,7 +56,8 @@ impl Hosts {
     async fn run(&self, script: &str) -> Ran {
         let line = MANUAL.lines().find_map(|line| line.strip_prefix("0 3 * * * ")).unwrap();
         let path = format!("{}:{}", self.directory.path().display(), env::var("PATH").unwrap());
-        let mut cron = self.fixture.other("sh", &["-c", line]);
+        // A shell cannot trap a signal that the tests were started to ignore, as by `nohup`.
+        let mut cron = self.fixture.other("env", &["--default-signal", "sh", "-c", line]);
         cron.env("PATH", path).current_dir(&self.directory);
         run(cron, script.as_bytes()).await
     }

@@ -139,8 +139,9 @@ async fn signals_are_passed_on_to_the_command() {
 async fn lock_holder_process_survives_termination_signals() {
     let fixture = Fixture::start().await;
     let script = "echo ready; read line";
-    let mut command = fixture.program(&["lock", "/l", "--", "sh", "-c", script]);
-    command.stdin(Stdio::piped());
+    // A signal that the tests were started to ignore would prove nothing.
+    let mut command = fixture.other("env", &["--default-signal", env!("CARGO_BIN_EXE_znode")]);
+    command.args(["lock", "/l", "--", "sh", "-c", script]).stdin(Stdio::piped());
     let mut lock = Running::start(command);
     assert_eq!(lock.line().await, "ready");
     let holder = holder_of(lock.child.id().unwrap()).unwrap();
