@@ -85,7 +85,7 @@ async fn names_after(supervisor: &Supervisor, generation: u64) -> Vec<String> {
 async fn dropped(events: &mut SupervisorEvents) -> Vec<String> {
     let mut schemes = Vec::new();
     loop {
-        match events.recv().await.unwrap() {
+        match soon(events.recv()).await.unwrap() {
             SupervisorEvent::IdentityDropped { scheme } => schemes.push(scheme),
             SupervisorEvent::SessionOpened { .. } => return schemes,
             _ => {}
@@ -239,7 +239,7 @@ async fn strict_leader_with_a_refused_token_has_no_successor_before_its_deadline
                 drop(sender.send(term));
                 pending::<ControlFlow<()>>()
             }));
-            Box::new((task, terms.recv().await.unwrap()))
+            Box::new((task, soon(terms.recv()).await.unwrap()))
         } else {
             let latch = LeaderLatch::supervised(&supervisor, "/leader").with_options(strict).join();
             latch.until_leader().await.unwrap();

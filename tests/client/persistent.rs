@@ -213,7 +213,7 @@ async fn no_change_is_missed_if_the_node_is_read_after_a_reconnect() {
     let mut updates = soon(client.add_watch("/a", PERSISTENT)).await.unwrap();
     for version in 0..10 {
         wire.cut();
-        while !matches!(soon(updates.next()).await, Some(WatchUpdate::Gap)) {}
+        while soon(updates.next()).await.unwrap() != WatchUpdate::Gap {}
         // Both writes race with the restoration of the watch: the first one is read, or reported,
         // or both.
         soon(other.set_data("/a", "x", version * 2)).await.unwrap();

@@ -145,7 +145,7 @@ async fn refused_credentials_are_reported_to_the_caller() {
     peer.answer(-4, 0, ErrorCode::AuthFailed).await;
     assert_eq!(soon(added).await.unwrap_err().kind(), ErrorKind::AuthFailed);
     reach(&mut states, State::AuthFailed).await;
-    assert_eq!(states.next().await, None);
+    assert_eq!(soon(states.next()).await, None);
 }
 
 /// Covers go-zk 463724b and ZOOKEEPER-2251.

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures::{FutureExt, StreamExt};
 use tokio::runtime::{Builder, Runtime};
+use tokio::time::timeout;
 use znode::proto::OpCode;
 use znode::task::{Hooks, replace_hooks};
 use znode::{
@@ -18,6 +19,7 @@ use znode::{
 use znode_recipes::{
     Cache, CacheBuilder, CacheChange, CacheChanges, CachedNode, Current, RecipeErrorKind,
 };
+use znode_tests::support::GUARD;
 
 use crate::fixture::{Fixture, Wire, disconnect, drop_at, reconnect, soon, state_is};
 
@@ -51,7 +53,7 @@ async fn next(changes: &mut CacheChanges) -> String {
         Some(Ok(CacheChange::Deleted(node))) => format!("deleted {}", text(&node)),
         Some(Ok(other)) => format!("{other:?}"),
         Some(Err(error)) => format!("{:?}", error.kind()),
-        None => "the end".to_owned(),
+        None => panic!("the changes have ended"),
     }
 }
 
@@ -160,16 +162,16 @@ async fn the_cache_checks_its_nodes_once_after_two_quick_reconnects() {
     }
     // Changes from now on are reported without waiting for the check.
     other.set_data("/cached/b", "new", Version::ANY).await.unwrap();
-    let reported = [changes.next().await, changes.next().await, changes.next().await];
-    let reported = reported.map(|change| match change.unwrap().unwrap() {
+    let reported = timeout(2 * hour, changes.by_ref().take(3).collect::<Vec<_>>()).await.unwrap();
+    let reported = reported.into_iter().map(|change| match change.unwrap() {
         CacheChange::Changed { after, .. } => String::from_utf8(after.data.to_vec()).unwrap(),
         other => format!("{other:?}"),
     });
-    assert_eq!(reported, ["new", "second", "Resynced"]);
+    assert_eq!(Vec::from_iter(reported), ["new", "second", "Resynced"]);
     // One `exists` for each node, although there were two reconnects.
     assert_eq!(wire.count(OpCode::Exists), 3);
     other.set_data("/cached/b", "last", Version::ANY).await.unwrap();
-    assert!(matches!(changes.next().await, Some(Ok(CacheChange::Changed { .. }))));
+    assert!(matches!(soon(changes.next()).await, Some(Ok(CacheChange::Changed { .. }))));
 }
 
 #[tokio::test]
@@ -281,7 +283,6 @@ async fn a_cache_works_with_a_server_without_multi_reads() {
     let mut reported = String::new();
     while reported != "created /cached/last/a /cached/last/a" {
         reported = next(&mut changes).await;
-        assert_ne!(reported, "the end");
     }
     assert_eq!(wire.count(OpCode::MultiRead), tried);
 }
@@ -400,7 +401,9 @@ fn no_cached_node_is_current_right_after_a_reconnect() {
         (fixture, client, wire, other)
     });
     let starting = cache_runtime.spawn(Cache::node(&client, ROOT).jitter(Duration::ZERO).start());
+    let began_at = client.runtime().now();
     let turn = || {
+        assert!(began_at.elapsed() < GUARD, "the cache does not become current");
         client_runtime.block_on(soon(client.sync("/"))).unwrap();
         cache_runtime.block_on(tokio::task::yield_now());
     };
@@ -491,7 +494,7 @@ async fn a_cache_fails_if_there_are_more_nodes_than_its_limit_allows() {
     make(&client, &["/cached/c"]).await;
     assert_eq!(next(&mut changes).await, "created /cached/c /cached/c");
     assert_eq!(next(&mut changes).await, "Exhausted");
-    assert_eq!(next(&mut changes).await, "the end");
+    assert!(soon(changes.next()).await.is_none());
     assert_eq!(cache.failure().unwrap().kind(), RecipeErrorKind::Exhausted);
     assert_eq!(next(&mut cache.changes()).await, "Exhausted");
     make(&client, &["/sealed"]).await;

@@ -52,6 +52,7 @@ async fn missed(changes: &mut CacheChanges) -> Vec<String> {
     loop {
         match next(changes).await {
             last if last == "Resynced" => break,
+            last if last == "end" => panic!("the changes have ended after {missed:?}"),
             change => missed.push(change),
         }
     }

@@ -310,15 +310,15 @@ async fn a_provider_follows_the_instances_until_it_is_dropped() {
     let provider = discovery.provider("billing", Strategy::random()).unwrap();
     assert!(soon(provider.instance()).await.unwrap().is_none());
     fixture.end_session(&client, &wire).await;
-    loop {
-        match soon(provider.instance()).await {
-            Ok(_) => tokio::task::yield_now().await,
-            Err(error) => {
-                assert!(error.is_session_over());
-                break;
+    let failure = async {
+        loop {
+            match provider.instance().await {
+                Ok(_) => tokio::task::yield_now().await,
+                Err(error) => return error,
             }
         }
-    }
+    };
+    assert!(soon(failure).await.is_session_over());
 }
 
 /// Curator adds the sequence number of such an instance to the name of its node, and not to its id.

@@ -12,7 +12,7 @@ use znode_testing::TestingServer;
 use znode_tests::support::in_time;
 use znode_tests::support::short_programs::{outlive_runtimes, take_turns};
 
-use crate::fixture::{Fixture, LOCK, state_is};
+use crate::fixture::{Fixture, LOCK, soon, state_is};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -57,7 +57,7 @@ async fn term_of_a_strict_leader_delays_the_successor_at_most_until_the_deadline
             pending::<ControlFlow<()>>()
         });
         assert!(timeout(SECOND, leading).await.is_err());
-        let term = terms.recv().await.unwrap();
+        let term = soon(terms.recv()).await.unwrap();
         term.lost().await;
 
         let rival = Mutex::new(&server.connect().await.unwrap(), LOCK);

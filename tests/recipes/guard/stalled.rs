@@ -137,7 +137,7 @@ async fn share_yields_no_part_that_was_lost_during_a_stall() {
     sleep(TIMEOUT).await; // virtual: the clock is paused
     assert_eq!(share.held().len(), 1);
     stall(TIMEOUT);
-    assert!(share.recv().await.unwrap().is_err());
+    assert!(soon(share.recv()).await.unwrap().is_err());
 }
 
 #[tokio::test(start_paused = true)]

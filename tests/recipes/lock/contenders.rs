@@ -64,7 +64,7 @@ async fn waiting_client_learns_its_new_position_by_polling() {
     assert_eq!(place(&mut waiting).await.position, 2);
     drop(second);
     drop(soon(third).await.unwrap().unwrap());
-    while !matches!(soon(waiting.next()).await, Some(Ok(Progress::Granted(_)))) {}
+    while !matches!(soon(waiting.next()).await.unwrap(), Ok(Progress::Granted(_))) {}
     fixture.nothing_left().await;
 }
 

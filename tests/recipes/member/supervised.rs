@@ -104,11 +104,14 @@ async fn deleted_parents_are_created_again_in_the_next_session() {
     let node = PersistentNode::supervised(&supervisor, NODE, "").unwrap();
     soon(node.until_created()).await.unwrap();
     expire(&supervisor.client(), &wire).await;
-    while let Err(error) = delete(&other, GROUP).await {
-        // The server has not ended the session yet.
-        assert_eq!(error.kind(), ErrorKind::NotEmpty);
-        tokio::task::yield_now().await;
-    }
+    soon(async {
+        while let Err(error) = delete(&other, GROUP).await {
+            // The server has not ended the session yet.
+            assert_eq!(error.kind(), ErrorKind::NotEmpty);
+            tokio::task::yield_now().await;
+        }
+    })
+    .await;
     let mut states = node.states();
     wire.admit();
     until(&mut states, exists).await;

@@ -12,7 +12,7 @@ use znode::{Client, ConnectOptions, CreateMode, Parents};
 use znode_recipes::{Queue, RecipeErrorKind, ShardedQueue, SimpleQueue};
 use znode_testing::{InstanceSpec, TestingServer};
 
-use crate::fixture::Wire;
+use crate::fixture::{Wire, soon};
 
 const PATH: &str = "/jobs";
 const SECOND: Duration = Duration::from_secs(1);
@@ -102,7 +102,7 @@ async fn stream_that_was_not_polled_yields_no_item_of_an_ended_session() {
         }
         assert!(scene.server.expire(scene.worker.session_id()).await);
         pass(60 * SECOND).await;
-        assert!(deliveries.recv().await.unwrap().unwrap_err().is_session_over());
+        assert!(soon(deliveries.recv()).await.unwrap().unwrap_err().is_session_over());
     }
     panic!("the stream never yields the item");
 }

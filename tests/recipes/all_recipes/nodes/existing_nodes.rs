@@ -250,7 +250,7 @@ async fn deleted_child_is_reported_although_pzxid_is_unchanged() {
     let (server, other) = start(&["/workers/one"]).await;
     let (client, wire) = connect_wired(&server).await;
     let mut lists = client.watch_children("/workers");
-    let (_, before) = lists.recv().await.unwrap().unwrap().unwrap();
+    let (_, before) = soon(lists.recv()).await.unwrap().unwrap().unwrap();
     other.delete("/workers/one", Version::ANY).await.unwrap();
     // The metadata in a reply ends with the number of children, here zero, and `pzxid`.
     let [real, unchanged] = [other.last_zxid(), before.pzxid].map(|pzxid| {
