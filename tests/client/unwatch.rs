@@ -207,11 +207,12 @@ async fn dropping_a_persistent_watcher_does_not_affect_one_shot_watchers() {
     let (client, wire) = fixture.connect_wired().await;
     soon(client.create("/a", "", PERSISTENT)).await.unwrap();
     for mode in [AddWatchMode::Persistent, AddWatchMode::PersistentRecursive] {
-        let removed = wire.count(OpCode::RemoveWatches);
+        let restored = wire.count(OpCode::SetWatches);
         let updates = soon(client.add_watch("/a", mode)).await.unwrap();
         let (_, stat, watch) = soon(client.get_data_watched("/a")).await.unwrap();
         drop(updates);
-        wire.until(OpCode::RemoveWatches, removed + 1).await;
+        // The client requests the one-shot watch, in the same step in which it removes the other.
+        wire.until(OpCode::SetWatches, restored + 1).await;
         settle(&client).await;
         soon(client.set_data("/a", "x", stat.version)).await.unwrap();
         soon(watch).await.unwrap();
