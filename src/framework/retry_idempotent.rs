@@ -97,8 +97,8 @@ impl Client {
     /// ([`Overloaded`](crate::ErrorKind::Overloaded)). Stops when a server has replied or the
     /// session has ended. Use this method for reads, and for idempotent writes: those that do no
     /// harm when they are executed twice or late, even after other clients have written in between.
-    /// A `set_data` with an expected version is idempotent. One with `Version::ANY` is not, because
-    /// its second copy can overwrite another client's newer data.
+    /// A `set_data` with an expected version is idempotent, unless another client may recreate the
+    /// node. One with `Version::ANY` is not, because its second copy can overwrite newer data.
     ///
     /// This method sees only the errors of `op`. So let `op` make at most one write, as its last
     /// request. Otherwise, the error's outcome can hide a write that has succeeded.

@@ -28,6 +28,8 @@ use crate::support::sessions::Sessions;
 /// The jobs are the children of one node, which is called the group. The nodes below a job have the
 /// same names and contents as those of a [`HotStandby`]. Create a persistent node for each job.
 /// When a job is done, remove it with [`Client::delete_all`], or it is taken again and again.
+/// That also deletes the job's lock, which drops the work. So make it the work's last step, and keep
+/// your own nodes outside the job's path: a job that is deleted only partly starts over.
 ///
 /// ```no_run
 /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::LockError> {
