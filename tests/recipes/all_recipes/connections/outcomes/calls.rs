@@ -61,7 +61,7 @@ macro_rules! rows {
             is_exempt: $is_exempt,
             prepare: |$at| Box::pin(async move {
                 $(let $held = $before;)*
-                Ok(Box::pin(async move { Ok($call.await.map(drop)?) }) as Call)
+                Ok(Box::pin(async move { $call.await.map(drop).map_err(RecipeError::from) }) as Call)
             }),
         },)*]
     };
