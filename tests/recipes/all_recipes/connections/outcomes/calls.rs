@@ -61,7 +61,8 @@ macro_rules! rows {
             is_exempt: $is_exempt,
             prepare: |$at| Box::pin(async move {
                 $(let $held = $before;)*
-                Ok(Box::pin(async move { $call.await.map(drop).map_err(RecipeError::from) }) as Call)
+                let call = async move { $call.await.map(drop).map_err(RecipeError::from) };
+                Ok(Box::pin(call) as Call)
             }),
         },)*]
     };
