@@ -74,7 +74,7 @@ const ZKCLI_COMMANDS: [(&str, &str); 14] = [
 
 /// How long an interrupted command waits until its last message is written. Standard error may be
 /// stuck, and the signal must end the command nevertheless.
-const LAST_MESSAGE: Duration = Duration::from_secs(1);
+const LAST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Executes a command line, and returns its exit code. The first argument is the name of the
 /// program. If a signal ends the command, the process dies of that signal after the clean-up.
@@ -133,12 +133,15 @@ fn fail(failure: Failure, progress: Progress) -> ExitCode {
         report();
         return code;
     }
+
+    // Another thread writes the message, so that this one can stop waiting for it.
     let (reporting, reported) = mpsc::channel::<()>();
     let _ = thread::Builder::new().spawn(move || {
         report();
         drop(reporting);
     });
-    let _ = reported.recv_timeout(LAST_MESSAGE);
+    let _ = reported.recv_timeout(LAST_MESSAGE_TIMEOUT);
+
     #[cfg(unix)]
     if let Some(signal) = signal {
         signals::die_of(signal);
@@ -146,7 +149,7 @@ fn fail(failure: Failure, progress: Progress) -> ExitCode {
     code
 }
 
-/// Removes an invalid entry of an access control list from the error message, because a password
+/// Removes an invalid entry of an ACL from the error message, because a password
 /// may have been typed there by mistake.
 fn hide_acl_entry(error: &mut clap::Error) {
     let is_entry = matches!(

@@ -1,4 +1,4 @@
-//! Values of the command line: durations, entries of access control lists, and data.
+//! Values of the command line: durations, entries of ACLs, and data.
 
 use std::io;
 use std::time::Duration;
@@ -20,7 +20,7 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
         .ok_or_else(|| "expected a duration such as 30, 1.5s, 500ms, 10m, 2h or 7d".to_owned())
 }
 
-/// Parses an entry of an access control list in the format of zkCli: `scheme:id:permissions`. The
+/// Parses an entry of an ACL in the format of zkCli: `scheme:id:permissions`. The
 /// id may contain colons.
 ///
 /// # Errors

@@ -108,6 +108,8 @@ async fn set_and_report(
                 if let Some(earlier) = last_failure.replace(Failure::from(error)) {
                     earlier.report();
                 }
+
+                // A refusal concerns only one node. Other errors would repeat for each.
                 if !is_denied {
                     break;
                 }

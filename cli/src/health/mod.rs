@@ -43,8 +43,8 @@ pub struct Figures {
 }
 
 /// Checks whether each server of the connect string works, and measures how fast it is. A server
-/// fails the check if any step takes longer than `patience`. The check sends `requests` reads and
-/// as many writes to each server.
+/// fails the check if any step takes longer than `step_timeout`. The check sends `requests` reads
+/// and as many writes to each server.
 ///
 /// The check creates an ephemeral node `/znode-check-…` for each server, below the chroot. If
 /// it may not do so, there are no figures, and the description begins with "writes not checked".
@@ -55,8 +55,8 @@ pub struct Figures {
 /// use znode::ConnectOptions;
 ///
 /// let ensemble = "zk1:2181,zk2:2181,zk3:2181".parse()?;
-/// let patience = Duration::from_secs(5);
-/// for health in znode_cli::check(&ensemble, &ConnectOptions::new(), patience, 1000).await {
+/// let step_timeout = Duration::from_secs(5);
+/// for health in znode_cli::check(&ensemble, &ConnectOptions::new(), step_timeout, 1000).await {
 ///     println!("{health}");
 /// }
 /// # Ok(())
@@ -68,7 +68,7 @@ pub struct Figures {
 pub async fn check(
     ensemble: &ConnectString,
     options: &ConnectOptions,
-    patience: Duration,
+    step_timeout: Duration,
     requests: u32,
 ) -> Vec<Health> {
     let health = |Report { server, verdict, .. }| match verdict {
@@ -77,7 +77,7 @@ pub async fn check(
             Health { server, outcome: Err(why) }
         }
     };
-    examine(ensemble, options, patience, requests).await.into_iter().map(health).collect()
+    examine(ensemble, options, step_timeout, requests).await.into_iter().map(health).collect()
 }
 
 impl fmt::Display for Health {

@@ -60,7 +60,7 @@ impl Status {
 
 /// Takes the blame from followers and observers if no server works, and their leader is among those
 /// that are silent. They cannot open a session without it.
-pub(super) fn excuse_learners(all: &mut [Report]) {
+pub(super) fn exempt_learners(all: &mut [Report]) {
     let has_leader = all.iter().any(|report| report.is_ok() || report.role() == Some("leader"));
     if has_leader || all.iter().all(|report| report.status.is_some()) {
         return;
@@ -92,7 +92,7 @@ mod tests {
                 answered: None,
                 verdict: Verdict::Fault("no answer".to_owned()),
             });
-            excuse_learners(&mut all);
+            exempt_learners(&mut all);
             assert_eq!(all.map(|report| matches!(report.verdict, Verdict::Fault(_))), expected);
         }
     }

@@ -13,7 +13,7 @@ use znode::{
 };
 
 use super::Figures;
-use super::report::{Report, Status, Verdict, excuse_learners};
+use super::report::{Report, Status, Verdict, exempt_learners};
 
 /// How long sessions wait for the answers to `srvr`. Each new session changes the zxids.
 const STATUS_HEAD_START: Duration = Duration::from_millis(200);
@@ -31,57 +31,61 @@ type Fault = Box<dyn std::error::Error + Send + Sync>;
 struct Sessions {
     /// The client of each server, or the first fault of that server.
     clients: Vec<Result<Client, String>>,
-    patience: Duration,
+    step_timeout: Duration,
 }
 
 /// Checks each server, as [`check`](super::check) describes.
 pub(crate) async fn examine(
     ensemble: &ConnectString,
     options: &ConnectOptions,
-    patience: Duration,
+    step_timeout: Duration,
     requests: u32,
 ) -> Vec<Report> {
     let hosts = ensemble.hosts();
     let statuses = hosts.iter().map(async |host| {
-        Status::parse(&timeout(patience, options.server_status(host)).await.ok()?.ok()?)
+        Status::parse(&timeout(step_timeout, options.server_status(host)).await.ok()?.ok()?)
     });
     let mut statuses = pin!(maybe_done(join_all(statuses)));
     let _ = timeout(STATUS_HEAD_START, &mut statuses).await;
+
     let chroot = ensemble.chroot().as_str().trim_end_matches('/');
-    let opened = hosts.iter().map(|host| open(format!("{host}{chroot}"), options, patience));
+    let opened = hosts.iter().map(|host| open(format!("{host}{chroot}"), options, step_timeout));
     let ((), opened) = join(&mut statuses, join_all(opened)).await;
     let statuses = statuses.take_output().expect("the future has ended");
 
     let clients = opened.iter().map(|opened| opened.clone().map(|(client, _)| client)).collect();
-    let mut sessions = Sessions { clients, patience };
-    let mut all = Vec::new();
+    let mut sessions = Sessions { clients, step_timeout };
+    let mut reports = Vec::new();
     for (at, status) in statuses.into_iter().enumerate() {
         let verdict = sessions.write_through(at, requests).await.unwrap_or_else(|fault| {
             sessions.clients[at] = Err(fault.clone());
             Verdict::Fault(fault)
         });
         let answered = opened[at].as_ref().ok().map(|(_, answered)| *answered);
-        all.push(Report { server: hosts[at].to_string(), status, answered, verdict });
+        reports.push(Report { server: hosts[at].to_string(), status, answered, verdict });
     }
+
     // A server may have missed a write after its own turn.
-    for (report, client) in all.iter_mut().zip(&sessions.clients) {
+    for (report, client) in reports.iter_mut().zip(&sessions.clients) {
         if let Err(fault) = client {
             report.verdict = Verdict::Fault(fault.clone());
         }
     }
+
     // This deletes the nodes. The clients of faulty servers close in the background.
-    let _ = timeout(patience, join_all(sessions.clients.iter().flatten().map(Client::close))).await;
-    excuse_learners(&mut all);
-    all
+    let _ =
+        timeout(step_timeout, join_all(sessions.clients.iter().flatten().map(Client::close))).await;
+    exempt_learners(&mut reports);
+    reports
 }
 
 /// Opens a session at one server. Also returns how long the server takes for a current answer.
 async fn open(
     server: String,
     options: &ConnectOptions,
-    patience: Duration,
+    step_timeout: Duration,
 ) -> Result<(Client, Duration), String> {
-    let client = connect(&server, options, patience).await?;
+    let client = connect(&server, options, step_timeout).await?;
 
     let began = Instant::now();
     let read = async {
@@ -91,7 +95,7 @@ async fn open(
             _ => Ok(()),
         }
     };
-    within(patience, read).await?;
+    within(step_timeout, read).await?;
     Ok((client, began.elapsed()))
 }
 
@@ -99,19 +103,19 @@ async fn open(
 async fn connect(
     server: &str,
     options: &ConnectOptions,
-    patience: Duration,
+    step_timeout: Duration,
 ) -> Result<Client, String> {
-    let limit = patience.min(connect_timeout(options));
+    let limit = step_timeout.min(connect_timeout(options));
     let connecting = options.clone().fail_fast(true).connect_timeout(limit).connect(server);
 
     // The connect timeout does not cover the requests that follow the handshake.
-    match timeout(patience.saturating_add(EXPLANATION_TIME), connecting).await {
+    match timeout(step_timeout.saturating_add(EXPLANATION_TIME), connecting).await {
         Ok(Ok(client)) => Ok(client),
         Ok(Err(error)) if error.kind() == ErrorKind::Unreachable => {
             Err(format!("cannot be reached: {error}"))
         }
         Ok(Err(error)) => Err(format!("opens no session: {error}")),
-        Err(_) => Err(format!("opens no session: no answer within {patience:?}")),
+        Err(_) => Err(format!("opens no session: no answer within {step_timeout:?}")),
     }
 }
 
@@ -121,7 +125,7 @@ impl Sessions {
         let client = self.clients[at].clone()?;
         let began = Instant::now();
         let create = client.create("/znode-check-", "", CreateMode::EphemeralSequential);
-        let path = match within(self.patience, async { Ok::<_, Fault>(create.await) }).await? {
+        let path = match within(self.step_timeout, async { Ok::<_, Fault>(create.await) }).await? {
             Ok(created) => created.path,
             Err(error) if matches!(error.kind(), ErrorKind::NoAuth | ErrorKind::QuotaExceeded) => {
                 return Ok(Verdict::Answers(format!("writes not checked: {error}")));
@@ -129,19 +133,23 @@ impl Sessions {
             Err(error) => return Err(error.to_string()),
         };
         let created = began.elapsed();
+
         let (published, notified) = self.publish(&client, &path).await?;
+        // This server may be one of those that have not shown the write.
         self.clients[at].clone()?;
 
         let under_load = |fault| format!("with {requests} requests at once: {fault}");
         let rate = |began: Instant| f64::from(requests) / began.elapsed().as_secs_f64();
         let began = Instant::now();
         let reads = (0..requests).map(|_| client.get_data(&path));
-        within(self.patience, try_join_all(reads)).await.map_err(under_load)?;
+        within(self.step_timeout, try_join_all(reads)).await.map_err(under_load)?;
         let reads_per_second = rate(began);
+
         let began = Instant::now();
         let writes = (0..requests).map(|_| client.set_data(&path, "", Version::ANY));
-        within(self.patience, try_join_all(writes)).await.map_err(under_load)?;
+        within(self.step_timeout, try_join_all(writes)).await.map_err(under_load)?;
         let writes_per_second = rate(began);
+
         Ok(Verdict::Works(Figures {
             created,
             published,
@@ -158,27 +166,32 @@ impl Sessions {
         writer: &Client,
         path: &str,
     ) -> Result<(Duration, Duration), String> {
-        let patience = self.patience;
+        let step_timeout = self.step_timeout;
         let working: Vec<Client> = self.clients.iter().flatten().cloned().collect();
-        let watches = working.iter().map(|client| within(patience, watch(client, path)));
+        let watches = working.iter().map(|client| within(step_timeout, watch(client, path)));
         let watches = join_all(watches).await;
+
         let began = Instant::now();
-        within(patience, writer.set_data(path, VALUE, Version(0))).await?;
+        within(step_timeout, writer.set_data(path, VALUE, Version(0))).await?;
         let published = began.elapsed();
+
         let notified = working.iter().zip(watches).map(async |(client, watcher)| {
-            within(patience, notification(client, path, watcher?)).await
+            within(step_timeout, notification(client, path, watcher?)).await
         });
         let notified = join_all(notified).await;
+
+        // A server that misses the write is faulty, unless most do: then the writer's server is.
         let missed: Vec<&String> = notified.iter().filter_map(|seen| seen.as_ref().err()).collect();
         if missed.len() * 2 > working.len() {
             return Err(format!("most servers do not show its write: {}", missed[0]));
         }
-        for (client, seen) in self.clients.iter_mut().filter(|client| client.is_ok()).zip(&notified)
-        {
+        let watching = self.clients.iter_mut().filter(|client| client.is_ok());
+        for (client, seen) in watching.zip(&notified) {
             if let Err(fault) = seen {
                 *client = Err(format!("does not show a committed write: {fault}"));
             }
         }
+
         let last = notified.into_iter().flatten().max().unwrap_or(began);
         Ok((published, last - began))
     }
@@ -206,13 +219,13 @@ async fn notification(
 }
 
 /// Executes a step of the check. Returns a description if the step fails or takes longer than
-/// `patience`.
+/// `step_timeout`.
 async fn within<T, E: ToString>(
-    patience: Duration,
+    step_timeout: Duration,
     step: impl Future<Output = Result<T, E>>,
 ) -> Result<T, String> {
-    match timeout(patience, step).await {
+    match timeout(step_timeout, step).await {
         Ok(result) => result.map_err(|fault| fault.to_string()),
-        Err(_) => Err(format!("no answer within {patience:?}")),
+        Err(_) => Err(format!("no answer within {step_timeout:?}")),
     }
 }

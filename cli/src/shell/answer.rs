@@ -55,7 +55,7 @@ impl Answer {
 
     /// Adds the metadata of a node to the answer, if there is any.
     pub(super) fn with(mut self, stat: Option<&Stat>) -> Self {
-        for (key, (text, value)) in stat.into_iter().flat_map(figures) {
+        for (key, (text, value)) in stat.into_iter().flat_map(stat_fields) {
             if !self.text.is_empty() {
                 self.text.push('\n');
             }
@@ -70,7 +70,7 @@ impl Answer {
 
 /// Returns the metadata of a node: for each value its name in `zkCli`, the value as text, and the
 /// value as JSON.
-fn figures(stat: &Stat) -> [(&'static str, (String, Value)); 11] {
+fn stat_fields(stat: &Stat) -> [(&'static str, (String, Value)); 11] {
     let hex = |text: String| (text.clone(), json!(text));
     let time = |ms: i64| (znode::utc::java(ms), json!(ms));
     let number = |number: i32| (number.to_string(), json!(number));

@@ -15,7 +15,7 @@ use super::usage::COMMANDS;
 use super::words::{open_word, quote};
 
 /// The maximum time for which the user waits for the names of nodes.
-const PATIENCE: Duration = Duration::from_secs(2);
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Completes the word at the cursor when the user presses Tab.
 pub(super) struct Completion {
@@ -32,7 +32,7 @@ impl Completion {
 
     /// Returns the names of a node's children. Returns none if they cannot be read.
     fn children(&self, path: &str) -> Vec<String> {
-        let read = async { self.client.get_children(path).timeout(PATIENCE).await };
+        let read = async { self.client.get_children(path).timeout(READ_TIMEOUT).await };
         self.runtime.block_on(read).unwrap_or_default()
     }
 }

@@ -16,10 +16,11 @@ pub(super) const LINES_MAX: usize = 1000;
 pub(super) struct HistoryFile(PathBuf);
 
 impl HistoryFile {
-    /// Returns the history file in the user's folder for the state of programs. Returns `None` if
-    /// there is no such folder.
+    /// Returns the history file in the user's directory for the state of programs. Returns `None`
+    /// if there is no such directory.
     pub(super) fn of_user() -> Option<Self> {
-        state_folder(|name| env::var_os(name)).map(|folder| Self(folder.join("znode/history")))
+        state_directory(|name| env::var_os(name))
+            .map(|directory| Self(directory.join("znode/history")))
     }
 
     /// Returns the lines that were typed in earlier shells, the oldest first. Shortens the file if
@@ -50,8 +51,8 @@ impl HistoryFile {
         if !is_kept(line) {
             return Ok(());
         }
-        if let Some(folder) = self.0.parent() {
-            private_folder().create(folder)?;
+        if let Some(directory) = self.0.parent() {
+            private_directory().create(directory)?;
         }
         let mut file = private_file(&self.0, OpenOptions::new().append(true).create(true))?;
         // One write, so that the lines of several shells do not mix.
@@ -73,20 +74,21 @@ pub(super) fn is_kept(line: &str) -> bool {
     !line.trim().is_empty() && !line.starts_with(' ') && !may_contain_secrets(line)
 }
 
-/// Returns the folder for the state of programs, as the XDG specification and Windows define it.
-fn state_folder(variable: impl Fn(&str) -> Option<OsString>) -> Option<PathBuf> {
-    let folder = |name| variable(name).map(PathBuf::from).filter(|folder| folder.is_absolute());
-    folder("XDG_STATE_HOME")
-        .or_else(|| folder("LOCALAPPDATA"))
-        .or_else(|| folder("HOME").map(|home| home.join(".local/state")))
+/// Returns the directory for the state of programs, as the XDG specification and Windows define it.
+fn state_directory(variable: impl Fn(&str) -> Option<OsString>) -> Option<PathBuf> {
+    let directory =
+        |name| variable(name).map(PathBuf::from).filter(|directory| directory.is_absolute());
+    directory("XDG_STATE_HOME")
+        .or_else(|| directory("LOCALAPPDATA"))
+        .or_else(|| directory("HOME").map(|home| home.join(".local/state")))
 }
 
-fn private_folder() -> DirBuilder {
-    let mut folder = DirBuilder::new();
-    folder.recursive(true);
+fn private_directory() -> DirBuilder {
+    let mut directory = DirBuilder::new();
+    directory.recursive(true);
     #[cfg(unix)]
-    std::os::unix::fs::DirBuilderExt::mode(&mut folder, 0o700);
-    folder
+    std::os::unix::fs::DirBuilderExt::mode(&mut directory, 0o700);
+    directory
 }
 
 /// Opens a file that only its owner can read. If the file was created with other permissions,
@@ -117,8 +119,8 @@ mod tests {
 
     #[test]
     fn history_file_is_private_and_contains_no_passwords() {
-        let folder = tempfile::tempdir().unwrap();
-        let history = HistoryFile(folder.path().join("state/znode/history"));
+        let directory = tempfile::tempdir().unwrap();
+        let history = HistoryFile(directory.path().join("state/znode/history"));
         assert_eq!(history.load().unwrap(), [""; 0]);
         for line in ["ls /", "addauth digest bob:secret", " set /password x", "", "get /a"] {
             history.add(line).unwrap();
@@ -145,8 +147,8 @@ mod tests {
 
     #[test]
     fn long_history_file_is_shortened() {
-        let folder = tempfile::tempdir().unwrap();
-        let history = HistoryFile(folder.path().join("history"));
+        let directory = tempfile::tempdir().unwrap();
+        let history = HistoryFile(directory.path().join("history"));
         let text: String =
             (0..2 * LINES_MAX + 1).map(|number| format!("get /{number}\n")).collect();
         fs::write(&history.0, text + "get /\x1b[2J\n").unwrap();
@@ -157,17 +159,17 @@ mod tests {
     }
 
     #[test]
-    fn folder_of_the_history_file_depends_on_environment_variables() {
-        let folder = |set: &[(&str, &str)]| {
-            state_folder(|name| {
+    fn directory_of_the_history_file_depends_on_environment_variables() {
+        let directory = |set: &[(&str, &str)]| {
+            state_directory(|name| {
                 set.iter().find(|(known, _)| *known == name).map(|(_, value)| OsString::from(value))
             })
         };
         let home = ("HOME", "/home/ann");
-        assert_eq!(folder(&[home]), Some("/home/ann/.local/state".into()));
-        assert_eq!(folder(&[home, ("XDG_STATE_HOME", "/state")]), Some("/state".into()));
+        assert_eq!(directory(&[home]), Some("/home/ann/.local/state".into()));
+        assert_eq!(directory(&[home, ("XDG_STATE_HOME", "/state")]), Some("/state".into()));
         let relative = ("XDG_STATE_HOME", "state");
-        assert_eq!(folder(&[home, relative]), Some("/home/ann/.local/state".into()));
-        assert_eq!(folder(&[]), None);
+        assert_eq!(directory(&[home, relative]), Some("/home/ann/.local/state".into()));
+        assert_eq!(directory(&[]), None);
     }
 }

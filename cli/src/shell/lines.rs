@@ -75,7 +75,7 @@ fn without_secrets(line: &str) -> String {
 }
 
 /// Returns whether a line may contain a password or the hash of one. Such lines are `addauth`, even
-/// if it is mistyped, lines with the ids of access control lists, `connect` with a user name, and
+/// if it is mistyped, lines with the ids of ACLs, `connect` with a user name, and
 /// `create` and `set` if one of the [`SECRETS`] occurs in them.
 pub(super) fn may_contain_secrets(line: &str) -> bool {
     let line = line.to_ascii_lowercase();

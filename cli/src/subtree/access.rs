@@ -1,4 +1,4 @@
-//! The access control list of a node that an import has not finished.
+//! The ACL of a node that an import has not finished.
 //!
 //! The list of a node may forbid the import to create its children. So the node first gets a list
 //! with two more entries, and its own list when everything below it is written. One entry gives the

@@ -18,7 +18,7 @@ const LINES_MAX: u64 = 50_000_000;
 const BYTES_MAX: u64 = 64 << 30;
 
 /// The maximum number of JSON values in a line, each of which takes far more memory than text. A
-/// request of the default size has room for fewer entries of an access control list.
+/// request of the default size has room for fewer entries of an ACL.
 const VALUES_MAX: usize = 65_536;
 
 /// The number of bytes at the beginning of an incomplete line in which its path is searched.

@@ -23,7 +23,7 @@ const FIELDS: [&str; 6] = ["path", "data", "data_base64", "acl", "mode", "sequen
 /// not become too long.
 const TEXT_LEN_MAX: usize = LINE_LEN_MAX / 8;
 
-/// The maximum number of bytes of a path, and of an entry of an access control list. By default,
+/// The maximum number of bytes of a path, and of an entry of an ACL. By default,
 /// no request can be longer.
 const NAME_LEN_MAX: usize = 1 << 20;
 
@@ -34,7 +34,7 @@ pub(crate) struct NodeRecord {
     pub(crate) path: String,
     /// The data. `None` is null, which Java programs can tell from empty data.
     pub(crate) data: Option<Bytes>,
-    /// The access control list. `None` if the subtree was read without these lists.
+    /// The ACL. `None` if the subtree was read without ACLs.
     pub(crate) acl: Option<Vec<Acl>>,
     /// The mode with which the node is created. It is persistent, unless the line says `container`.
     /// An export never says that, because servers do not show which nodes are containers.
@@ -80,7 +80,7 @@ impl NodeRecord {
 
     /// Returns about how many bytes a request to create the node has.
     pub(crate) fn request_len(&self) -> usize {
-        /// More than the numbers of a node, or of an entry of its access control list, take.
+        /// More than the numbers of a node, or of an entry of its ACL, take.
         const FIXED_LEN: usize = 32;
 
         let entry_len = |entry: &Acl| FIXED_LEN + entry.scheme().len() + entry.id().len();

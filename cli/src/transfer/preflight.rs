@@ -1,6 +1,6 @@
 //! Finds out whether an import can succeed, before anything is written.
 //!
-//! No request tells how long a request may be, which access control lists a server accepts, or what
+//! No request tells how long a request may be, which ACLs a server accepts, or what
 //! they allow this session. So the import sends writes that cannot take effect, and looks at how
 //! they fail.
 
@@ -19,7 +19,7 @@ use crate::failure::{Failure, Shortlist, exit_code};
 use crate::subtree::access::{self, IMPORT_USER, Marks};
 use crate::subtree::order::is_within;
 
-/// The maximum number of accepted access control entries that are remembered.
+/// The maximum number of accepted ACL entries that are remembered.
 const ENTRIES_MAX: usize = 10_000;
 
 /// How many connections a request must end until it counts as too long. One may be chance.
@@ -49,30 +49,17 @@ impl Job<'_> {
         if !self.spool.has_restricted {
             return Ok(Marks::ANONYMOUS);
         }
+
         let has_digest = self.accepts_entry(self.root, &access::mark()).await?;
         // A server accepts the entry `auth::` only from a session with credentials.
         let has_identity = self.accepts_entry(self.root, &Acl::creator_all()).await?;
         if has_identity {
             return Ok(Marks { has_identity, has_digest });
         }
-        self.progress.begin("preparing", Some(self.spool.contents.nodes));
-        let mut records = self.spool.records()?;
-        let mut hash = Sha256::new();
-        while let Some(record) = records.next()? {
-            let acl = record.acl.as_deref().unwrap_or_default();
-            if acl.iter().any(access::is_auth) {
-                let what = "the `auth` scheme in its ACL needs credentials";
-                return Err(Failure::usage(format!("node {:?}: {what}", record.path)));
-            }
-            hash.update(&record.path);
-            acl.iter().for_each(|entry| hash.update(entry.id()));
-            hash.update(record.bytes());
-            self.progress.count();
-            yield_now().await;
-        }
+
+        let password = self.password_from_input().await?;
         if has_digest {
-            let identity = format!("{IMPORT_USER}:{}", STANDARD.encode(hash.finalize()));
-            self.client.add_auth("digest", identity).await?;
+            self.client.add_auth("digest", format!("{IMPORT_USER}:{password}")).await?;
         }
         Ok(Marks { has_identity: has_digest, has_digest })
     }
@@ -82,68 +69,112 @@ impl Job<'_> {
     ///
     /// # Errors
     /// Returns an error if existing nodes conflict with the input, or if the servers would refuse a
-    /// node because of its size, its access control list, or the list of an existing node.
+    /// node because of its size, its ACL, or the ACL of an existing node.
     pub(crate) async fn check(&self) -> Result<usize, Failure> {
         self.progress.begin("checking", Some(self.spool.contents.nodes));
         let mut survey = Survey::new(self)?;
         let mut conflicts = Shortlist::default();
         let mut largest = Largest::default();
-        let mut accepted = BTreeSet::new();
-        // The topmost missing node above the present one.
+        let mut probed_acl_entries = BTreeSet::new();
+        // The topmost missing node above the current one.
         let mut missing: Option<String> = None;
+
         loop {
             let batch = survey.next_batch().await?;
             if batch.is_empty() {
                 break;
             }
-            let mut probes = Vec::new();
-            let mut writes = Vec::new();
-            let mut parents = BTreeSet::new();
+
+            let mut acl_probes = Vec::new();
+            let mut permission_probes = Vec::new();
+            let mut probed_parents = BTreeSet::new();
             for entry in &batch {
                 let Entry { record, state, .. } = entry;
                 self.progress.count();
                 let path = self.path_of(record);
-                match state {
-                    State::Unreadable => continue,
-                    State::Exists(found) if found.changes.is_empty() => continue,
-                    State::Exists(found) if !found.is_unfinished && !self.overwrites => {
-                        if found.is_marked() {
-                            return Err(of_another_import(&path));
-                        }
-                        conflicts.push(format!("{path} ({})", found.changes.names().join(", ")));
-                        continue;
-                    }
-                    _ if !self.marks.has_identity && needs_identity(entry) => {
-                        let what = "cannot be written safely: that needs credentials, or servers \
-                                    with the `digest` scheme";
-                        return Err(denied(&path, what));
-                    }
-                    _ => largest.add(&path, record.bytes().len(), self.request_len(record)),
+                if !self.will_write(&path, entry, &mut conflicts)? {
+                    continue;
                 }
+                largest.add(&path, record.bytes().len(), self.request_len(record));
+
+                // Only an existing ACL can forbid a write: that of the node, or that of the parent
+                // of a missing subtree.
                 if !matches!(state, State::Missing) {
-                    writes.push(self.check_permissions(entry));
+                    permission_probes.push(self.check_permissions(entry));
                 } else if !missing.as_ref().is_some_and(|above| is_within(&record.path, above)) {
                     missing = Some(record.path.clone());
-                    if parents.insert(znode::path::parent(&record.path)) {
-                        writes.push(self.check_permissions(entry));
+                    if probed_parents.insert(znode::path::parent(&record.path)) {
+                        permission_probes.push(self.check_permissions(entry));
                     }
                 }
-                for entry in record.acl.iter().flatten().filter(|entry| entry.scheme() != "world") {
-                    if accepted.insert((entry.scheme().to_owned(), entry.id().to_owned())) {
-                        probes.push(self.check_entry(path.clone(), entry));
+
+                for acl in record.acl.iter().flatten().filter(|acl| acl.scheme() != "world") {
+                    if probed_acl_entries.insert((acl.scheme().to_owned(), acl.id().to_owned())) {
+                        acl_probes.push(self.check_entry(path.clone(), acl));
                     }
                 }
             }
-            try_join_all(probes).await?;
-            try_join_all(writes).await?;
-            if accepted.len() > ENTRIES_MAX {
-                accepted.clear();
+
+            try_join_all(acl_probes).await?;
+            try_join_all(permission_probes).await?;
+            if probed_acl_entries.len() > ENTRIES_MAX {
+                probed_acl_entries.clear();
             }
         }
+
         if !conflicts.is_empty() {
             return Err(conflict(&conflicts));
         }
         self.check_size(&largest).await
+    }
+
+    /// Returns the hash of the input. Fails if an ACL in it refers to the user's own credentials.
+    async fn password_from_input(&self) -> Result<String, Failure> {
+        self.progress.begin("preparing", Some(self.spool.contents.nodes));
+        let mut records = self.spool.records()?;
+        let mut hash = Sha256::new();
+
+        while let Some(record) = records.next()? {
+            let acl = record.acl.as_deref().unwrap_or_default();
+            if acl.iter().any(access::is_auth) {
+                let what = "the `auth` scheme in its ACL needs credentials";
+                return Err(Failure::usage(format!("node {:?}: {what}", record.path)));
+            }
+
+            hash.update(&record.path);
+            acl.iter().for_each(|entry| hash.update(entry.id()));
+            hash.update(record.bytes());
+            self.progress.count();
+            yield_now().await;
+        }
+        Ok(STANDARD.encode(hash.finalize()))
+    }
+
+    /// Returns whether the import will write a node. A node that differs from the input and may not
+    /// be overwritten is added to `conflicts`.
+    fn will_write(
+        &self,
+        path: &str,
+        entry: &Entry,
+        conflicts: &mut Shortlist,
+    ) -> Result<bool, Failure> {
+        match &entry.state {
+            State::Unreadable => Ok(false),
+            State::Exists(found) if found.changes.is_empty() => Ok(false),
+            State::Exists(found) if !found.is_unfinished && !self.overwrites => {
+                if found.is_marked() {
+                    return Err(of_another_import(path));
+                }
+                conflicts.push(format!("{path} ({})", found.changes.names().join(", ")));
+                Ok(false)
+            }
+            _ if !self.marks.has_identity && needs_identity(entry) => {
+                let what = "cannot be written safely: that needs credentials, or servers with the \
+                            `digest` scheme";
+                Err(denied(path, what))
+            }
+            _ => Ok(true),
+        }
     }
 
     /// Checks that this session may write a node that exists, or whose parent exists.
@@ -154,18 +185,19 @@ impl Job<'_> {
             State::Missing => {
                 let Some(parent) = znode::path::parent(&path) else { return Ok(()) };
                 let create = Op::create(&path, "", CreateMode::Persistent);
-                let answer = self.client.multi([create.clone(), create]).await;
-                return permitted(answer, parent, "create children");
+                let reply = self.client.multi([create.clone(), create]).await;
+                return permitted(reply, parent, "create children");
             }
             State::Exists(found) => (found.changes.data, found.changes.acl),
             State::Unreadable => (false, false),
         };
+
         if writes_data {
             permitted(self.client.set_data(&path, "", NO_VERSION).await, &path, "write its data")?;
         }
         if writes_acl {
-            let answer = self.client.set_acl(&path, entry.record.acl_or_open(), NO_VERSION).await;
-            permitted(answer, &path, "change that ACL")?;
+            let reply = self.client.set_acl(&path, entry.record.acl_or_open(), NO_VERSION).await;
+            permitted(reply, &path, "change that ACL")?;
         }
         Ok(())
     }
@@ -181,11 +213,12 @@ impl Job<'_> {
         )))
     }
 
-    /// Returns whether the server accepts an entry of an access control list from this session.
+    /// Returns whether the server accepts an entry of an ACL from this session.
     async fn accepts_entry(&self, path: &str, entry: &Acl) -> Result<bool, Failure> {
-        // A server checks the list first. The same node cannot be created twice. Nothing can be
+        // A server checks the ACL first. The same node cannot be created twice. Nothing can be
         // created at the path `/`, so the node is a child.
-        let (path, acl) = (znode::path::join(path, IMPORT_USER), std::slice::from_ref(entry));
+        let path = znode::path::join(path, IMPORT_USER);
+        let acl = std::slice::from_ref(entry);
         let create = Op::create_with_acl(path, "", CreateMode::Persistent, acl);
         match self.client.multi([create.clone(), create]).await {
             Err(error) if error.outcome() != Outcome::Rejected => Err(error.into()),
@@ -230,12 +263,13 @@ impl Largest {
     fn add(&mut self, path: &str, data_len: usize, request_len: usize) {
         self.request_len = self.request_len.max(request_len);
         if path.len() + data_len > self.path.len() + self.data_len {
-            (self.path, self.data_len) = (path.to_owned(), data_len);
+            path.clone_into(&mut self.path);
+            self.data_len = data_len;
         }
     }
 }
 
-/// Returns whether a node can be written only with an entry for this session in its list.
+/// Returns whether a node can be written only with an entry for this session in its ACL.
 fn needs_identity(Entry { record, has_children, state }: &Entry) -> bool {
     match state {
         State::Missing => *has_children && !access::is_open(record.acl_or_open()),
@@ -253,9 +287,9 @@ fn of_another_import(path: &str) -> Failure {
     Failure::new(exit_code::CONFLICT, what)
 }
 
-/// Fails if the list of the node at `path` has forbidden a write that could not take effect.
-fn permitted<T>(answer: Result<T, Error>, path: &str, action: &str) -> Result<(), Failure> {
-    match answer {
+/// Fails if the ACL of the node at `path` has forbidden a write that could not take effect.
+fn permitted<T>(reply: Result<T, Error>, path: &str, action: &str) -> Result<(), Failure> {
+    match reply {
         Err(error) if error.kind() == ErrorKind::NoAuth => {
             let what = format!(
                 "node {path:?}: its ACL does not let you {action}; allow that with \

@@ -122,7 +122,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Returns an access control list if the server has shown all of it.
+/// Returns an ACL if the server has shown all of it.
 fn complete(path: &str, acl: Vec<Acl>) -> Result<Vec<Acl>, Failure> {
     if !has_hidden_hash(&acl) {
         return Ok(acl);

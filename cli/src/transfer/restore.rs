@@ -1,11 +1,11 @@
 //! Writes the nodes of an import, in an order that can be interrupted after any request.
 //!
-//! 1. If the old list of a node would expose its new data, the node gets a list that allows only
-//!    what the old and the new list both allow.
+//! 1. If the old ACL of a node would expose its new data, the node gets an ACL that allows only
+//!    what the old and the new ACL both allow.
 //! 2. The node is created, or gets its data.
-//! 3. The nodes below it are written. If its list may forbid that, the node is
+//! 3. The nodes below it are written. If its ACL may forbid that, the node is
 //!    [marked](access::Marks) meanwhile.
-//! 4. Its sequence counter is advanced, and it gets its own list.
+//! 4. Its sequence counter is advanced, and it gets its own ACL.
 //!
 //! A second run may not be allowed to read a finished private node. So no such node is finished
 //! unless an earlier node is marked, and the first marked node, the anchor, is finished last.
@@ -47,9 +47,9 @@ pub(crate) struct Restore<'a> {
     request_len_max: usize,
     /// `None` leaves all counters.
     counters: Option<CounterPolicy>,
-    /// The path of the first marked node, and its own list.
+    /// The path of the first marked node, and its own ACL.
     anchor: Option<(String, Vec<Acl>)>,
-    /// The present node and its ancestors.
+    /// The current node and its ancestors.
     open: Vec<UnfinishedNode>,
     /// The nodes that can be finished when the next transaction is done.
     complete: Vec<UnfinishedNode>,
@@ -62,7 +62,7 @@ pub(crate) struct Restore<'a> {
 /// A node that is not finished yet.
 struct UnfinishedNode {
     path: String,
-    /// The list that the node gets at the end, if it does not have it yet.
+    /// The ACL that the node gets at the end, if it does not have it yet.
     acl: Option<Vec<Acl>>,
     counter: Option<Counter>,
     /// Whether an earlier run has finished the node, including its counter.
@@ -96,6 +96,7 @@ impl<'a> Restore<'a> {
         self.job.progress.begin("writing", Some(self.job.spool.contents.nodes));
         self.job.keep_input(true);
         self.summarize();
+
         let mut survey = Survey::new(self.job)?;
         loop {
             let batch = survey.next_batch().await?;
@@ -109,26 +110,31 @@ impl<'a> Restore<'a> {
             self.commit().await?;
             self.finish_complete().await?;
         }
+
         self.complete = mem::take(&mut self.open);
         self.finish_complete().await?;
         if let Some((path, acl)) = &self.anchor {
             self.finish(path, acl).await?;
         }
+
         self.job.keep_input(false);
         Ok(self.tally)
     }
 
     async fn write(&mut self, entry: &Entry) -> Result<(), Failure> {
         let path = self.job.path_of(&entry.record);
-        while let Some(left) = self.open.pop_if(|above| !is_within(&path, &above.path)) {
-            self.complete.push(left);
+        // The input is in depth-first order, so a node that is no ancestor gets no more children.
+        while let Some(node) = self.open.pop_if(|above| !is_within(&path, &above.path)) {
+            self.complete.push(node);
         }
+
         if let Some(parent) = self.open.last_mut()
             && let Some(counter) = &mut parent.counter
         {
             counter.add_child(&path, parent.is_unreadable || matches!(entry.state, State::Missing));
         }
-        let (acl, present) = match &entry.state {
+
+        let (acl, current_counter) = match &entry.state {
             State::Missing => (self.create(&path, entry).await?, 0),
             State::Exists(found) => {
                 (self.update(&path, entry, found).await?, found.stat.sequence_counter())
@@ -139,27 +145,31 @@ impl<'a> Restore<'a> {
                 (None, 0)
             }
         };
+
         let original = entry.record.sequence_counter;
-        let counter = self.counters.map(|policy| Counter::new(policy, original, present));
+        let counter = self.counters.map(|policy| Counter::new(policy, original, current_counter));
         let is_unreadable = matches!(entry.state, State::Unreadable);
         self.open.push(UnfinishedNode { path, acl, counter, is_unreadable });
         Ok(())
     }
 
-    /// Creates a node. Returns the list that it has to get after the nodes below it.
+    /// Creates a node. Returns the ACL that it has to get after the nodes below it.
     async fn create(&mut self, path: &str, entry: &Entry) -> Result<Option<Vec<Acl>>, Failure> {
         let record = &entry.record;
+        // If the request would be too long, the node is created empty, and gets its data later.
         let is_too_long = self.job.request_len(record) > self.request_len_max;
         let acl = record.acl_or_open();
         let marked = (is_too_long || self.needs_mark(entry)).then(|| self.job.marks.add_to(acl));
         let data = if is_too_long { &[] } else { record.bytes() };
         let create = Op::create_with_acl(path, data, record.mode, marked.as_deref().unwrap_or(acl));
+
         let len = op_len(self.job.client, &create);
         if is_too_long || self.creates_len + len > WRITE_BYTES_MAX {
             self.commit().await?;
         }
         self.creates.push(if record.data.is_some() { create } else { create.with_null_data() });
         self.creates_len += len;
+
         if is_too_long {
             self.commit().await?;
             self.set_data(path, record, Version(0)).await?;
@@ -167,7 +177,7 @@ impl<'a> Restore<'a> {
         Ok(marked.and_then(|_| self.unless_anchor(path, acl)))
     }
 
-    /// Changes an existing node. Returns the list that it has to get after the nodes below it.
+    /// Changes an existing node. Returns the ACL that it has to get after the nodes below it.
     async fn update(
         &mut self,
         path: &str,
@@ -182,6 +192,7 @@ impl<'a> Restore<'a> {
         if !found.is_unfinished && !self.job.overwrites {
             return Err(conflict(&Shortlist::of(path.to_owned())));
         }
+
         let Job { client, marks, .. } = self.job;
         let acl = entry.record.acl_or_open();
         if found.would_expose(&entry.record) {
@@ -191,11 +202,14 @@ impl<'a> Restore<'a> {
         if found.changes.data {
             self.set_data(path, &entry.record, found.stat.version).await?;
         }
-        match found.is_unfinished {
-            true => self.tally.created += 1,
-            false => self.tally.overwritten += 1,
+
+        if found.is_unfinished {
+            self.tally.created += 1;
+        } else {
+            self.tally.overwritten += 1;
         }
         self.summarize();
+
         if found.is_marked() || (found.changes.acl && self.needs_mark(entry)) {
             client.set_acl(path, &marks.add_to(acl), Version::ANY).await?;
             return Ok(self.unless_anchor(path, acl));
@@ -210,7 +224,7 @@ impl<'a> Restore<'a> {
         self.job.marks.has_identity && !access::is_open(acl) && (gets_children || is_first_private)
     }
 
-    /// Returns the list of a marked node, unless the node becomes the anchor.
+    /// Returns the ACL of a marked node, unless the node becomes the anchor.
     fn unless_anchor(&mut self, path: &str, acl: &[Acl]) -> Option<Vec<Acl>> {
         if self.anchor.is_some() {
             return Some(acl.to_vec());
@@ -224,6 +238,7 @@ impl<'a> Restore<'a> {
         if self.creates.is_empty() {
             return Ok(());
         }
+
         self.creates_len = 0;
         let created = self.job.client.multi(mem::take(&mut self.creates)).await;
         let created = created.map_err(|error| {
@@ -235,6 +250,7 @@ impl<'a> Restore<'a> {
             let advice = "create the parent first, with `znode create --parents`";
             Failure::with_advice(&error, &[(ErrorKind::NoNode, advice)])
         })?;
+
         self.tally.created += created.len() as u64;
         self.summarize();
         Ok(())
@@ -260,12 +276,12 @@ impl<'a> Restore<'a> {
         for node in &complete {
             self.advance_counter(node).await?;
         }
-        let lists = complete.iter().filter_map(|node| Some((&node.path, node.acl.as_ref()?)));
-        try_join_all(lists.map(|(path, acl)| self.finish(path, acl))).await?;
+        let acls = complete.iter().filter_map(|node| Some((&node.path, node.acl.as_ref()?)));
+        try_join_all(acls.map(|(path, acl)| self.finish(path, acl))).await?;
         Ok(())
     }
 
-    /// Gives a node its own list. A program may already have used and deleted the node.
+    /// Gives a node its own ACL. An application may already have used and deleted the node.
     async fn finish(&self, path: &str, acl: &[Acl]) -> Result<(), Failure> {
         if_exists(self.job.client.set_acl(path, acl, Version::ANY).await)?;
         Ok(())
@@ -282,6 +298,7 @@ impl<'a> Restore<'a> {
                 advanced => advanced?,
             }
         }
+
         let (list, why) = match counter.shortfall(refusal) {
             Some(Shortfall::BehindChildren(why)) => (&mut self.tally.behind_children, why),
             Some(Shortfall::BehindOriginal(why)) => (&mut self.tally.behind_original, why),

@@ -1,4 +1,4 @@
-//! Commands about identities and access control lists.
+//! Commands about identities and ACLs.
 
 use std::pin::pin;
 
@@ -33,7 +33,7 @@ pub(super) async fn get_acl(
     Ok(answer.with(arguments.has("s").then_some(&stat)))
 }
 
-/// Replaces the access control list of a node, and with `-R` also those of all nodes below it. If
+/// Replaces the ACL of a node, and with `-R` also those of all nodes below it. If
 /// some of these cannot be changed, the others are still changed, and the first error is returned.
 pub(super) async fn set_acl(
     client: &Client,
@@ -66,7 +66,7 @@ pub(super) async fn who_am_i(client: &Client) -> Result<Answer, CommandError> {
     Ok(Answer::new(text, json!({ "names": names })))
 }
 
-/// Parses an access control list: entries `scheme:id:permissions`, separated by commas. An id may
+/// Parses an ACL: entries `scheme:id:permissions`, separated by commas. An id may
 /// contain colons, and the id of a certificate (`x509`) also commas.
 pub(super) fn parse_acl(text: &str) -> Result<Vec<Acl>, String> {
     let mut entries: Vec<String> = Vec::new();
