@@ -71,7 +71,7 @@ async fn main() -> Result<(), Error> {
     while let Some(took_part) = members.join_next().await {
         done += took_part??;
     }
-    // Host-3 has carried out the last command for host-2.
+    // One command per member, the one that host-3 has taken over, and two commands to leave.
     if done != MEMBERS.len() + 1 + 2 {
         return Err(format!("{done} commands were carried out").into());
     }

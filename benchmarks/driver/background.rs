@@ -71,12 +71,17 @@ impl Background {
         Ok(Self::Writers(writers))
     }
 
-    /// Returns the percentage of new instances or of locks that are still held, or the longest time
-    /// without an acknowledged write since the last report, in milliseconds. For a fleet, returns the
-    /// milliseconds for which no write has been late.
+    /// Returns the workload's current measurement:
+    ///
+    /// - for a provider, the percentage of instances that a deploy has replaced;
+    /// - for holders, the percentage of locks that are still held;
+    /// - for writers, the most milliseconds without an acknowledged write since the last report;
+    /// - for a fleet, the milliseconds for which no write has been late.
     pub(crate) async fn report(&self) -> Outcome<f64> {
         match self {
             Self::Provider(provider, count) => {
+                // A deploy registers ids that begin with "new". If the provider has fewer instances
+                // than expected, the missing ones count as not replaced.
                 let all = provider.instances().await?;
                 let new = all.iter().filter(|instance| instance.id.starts_with("new")).count();
                 Ok(100.0 * new as f64 / all.len().max(*count) as f64)

@@ -275,6 +275,7 @@ impl Ensemble {
     }
 
     /// Checks that the settings are consistent, with the same rules as Apache's server.
+    /// First sets `connectToLearnerMasterLimit` to `initLimit`, if it is unset.
     ///
     /// # Errors
     /// The inconsistent setting, and what is allowed.

@@ -151,7 +151,7 @@ impl ServerCore {
         (command.needs_serving() && !is_serving).then(|| NOT_SERVING.trim_end())
     }
 
-    /// Returns the entries in the reply to a command.
+    /// Executes a command, and returns the entries of its reply.
     pub(crate) fn command(&mut self, command: Command, facts: &ShellInfo, out: &mut Outbox) -> Map {
         self.replica.sent = out.sent();
         self.replica.open_files = facts.open_files;
@@ -187,7 +187,8 @@ impl ServerCore {
             Command::Leader => self.leader_entries(),
             Command::Monitor => self.metrics().entries(),
             Command::Observers => self.observer_entries(),
-            // The leader has no statistics of its connections to observers.
+            // `Ruok` only needs a reply, and the disk layer replies to `Snapshot`. The leader has no
+            // statistics of its observers that it could reset.
             Command::Ruok | Command::Snapshot | Command::ObserverStatReset => Map::new(),
             Command::ServerStats => self.server_entries(facts),
             Command::SetTraceMask => set_trace_mask(facts.trace_mask.as_deref()),

@@ -84,9 +84,12 @@ impl World {
     /// Asks for a random reconfiguration: one or two servers join, leave or change their role, or
     /// all members change.
     fn reconfigure(&mut self, server: usize, other: usize) {
+        const QUORUM_PORT: u16 = 1;
+        const OTHER_QUORUM_PORT: u16 = 3;
+
         let role = *self.random.pick(&[Role::Participant, Role::Participant, Role::Observer]);
         // If the address for learners changes, even a leader that remains a voter must hand over.
-        let port = if self.random.once_in(5) { 3 } else { 1 };
+        let port = if self.random.once_in(5) { OTHER_QUORUM_PORT } else { QUORUM_PORT };
         let joins = |server: usize| {
             let sid = Sid(i64::try_from(server + 1).expect("few servers"));
             format!("{sid}={}", member(sid, role, port))
