@@ -124,7 +124,8 @@ mod tests {
 
     #[test]
     fn malformed_challenges_are_refused() {
-        for token in [&b"nonce"[..], b"nonce=\"a", b"nonce=\"a\"realm=b", &[b'a'; LEN_MAX + 1]] {
+        let too_long = format!("nonce={}", "a".repeat(LEN_MAX));
+        for token in [&b"nonce"[..], b"nonce=\"a", b"nonce=\"a\"realm=b", too_long.as_bytes()] {
             assert!(Challenge::parse(token).is_err());
         }
         assert!(Challenge::parse(b"").is_ok());

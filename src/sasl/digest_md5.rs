@@ -263,6 +263,23 @@ mod tests {
         assert!(error.to_string().contains("did not prove that it knows the password"));
     }
 
+    #[test]
+    fn reply_without_a_token_is_no_proof() {
+        let mut talk = conversation(DigestMd5::new("bob", "secret"), "c");
+        talk.answer(Some(b"nonce=n,algorithm=md5-sess")).unwrap();
+        assert!(talk.answer(None).is_err());
+    }
+
+    #[test]
+    fn each_byte_of_a_proof_is_compared() {
+        let proof = [b'0'; 32];
+        for index in 0..proof.len() {
+            let mut wrong = proof;
+            wrong[index] = b'1';
+            assert!(!is_equal(&wrong, &proof), "{index}");
+        }
+    }
+
     /// The proof is that of the example of RFC 2831.
     #[test]
     fn proof_of_another_length_is_refused() {
@@ -285,6 +302,7 @@ mod tests {
             None,
             Some(&b""[..]),
             Some(b"algorithm=md5-sess"),
+            Some(b"nonce=\"\",algorithm=md5-sess"),
             Some(b"nonce=\"n\""),
             Some(b"nonce=\"n\",algorithm=md5-sess,qop=\"auth-conf\""),
         ] {

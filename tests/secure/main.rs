@@ -7,6 +7,7 @@
 //! | `certificates` | which certificates client and server accept from each other |
 //! | `client_log` | what is logged when a connection, a session or a lock is lost |
 //! | `frozen_server` | clients that leave a frozen follower of Apache's ensemble |
+//! | `handshakes` | what each new connection verifies; the authorities of the operating system |
 //! | `java_client` | the certificates that Java's client accepts |
 //! | `key_stores` | formats of certificates and keys for clients, and files that change |
 //! | `paused_files` | files that a client reads while the clock is paused |
@@ -22,6 +23,7 @@
 //! | `stores` | formats of certificates and keys for servers, including Java's |
 //! | `thread_limit` | clients in a process that can start no thread |
 //! | `tls` | connections by TLS |
+//! | `trust` | unusual certificates and trust stores |
 //! | `x509` | authentication by client certificates |
 #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test and names its line")]
 
@@ -29,6 +31,7 @@ mod certificates;
 mod client_log;
 mod fixture;
 mod frozen_server;
+mod handshakes;
 mod java_client;
 mod key_stores;
 mod paused_files;
@@ -46,4 +49,5 @@ mod stores;
 mod thread_limit;
 mod tls;
 mod traced;
+mod trust;
 mod x509;

@@ -117,6 +117,8 @@ fn read_boot_id() -> io::Result<String> {
 
 #[cfg(test)]
 mod tests {
+    use rustix::io::{FdFlags, fcntl_getfd};
+
     use super::*;
 
     #[test]
@@ -130,5 +132,23 @@ mod tests {
         let metadata = fs::metadata(BOOT_ID).unwrap();
         assert_eq!(check(&metadata, metadata.uid()), Ok(()));
         assert_eq!(check(&metadata, metadata.uid() + 1), Err("it belongs to another user"));
+    }
+
+    /// A child would keep the lock after a crash, and could read the session's password.
+    #[test]
+    fn child_processes_do_not_inherit_the_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let (file, _) = open_locked(&directory.path().join("session")).unwrap().unwrap();
+        assert!(fcntl_getfd(&file).unwrap().contains(FdFlags::CLOEXEC));
+    }
+
+    /// On a cloned machine or disk, a copy has the same inode while the session's owner still runs.
+    #[test]
+    fn identity_names_the_boot_and_the_device_beside_the_inode() {
+        let file = tempfile::tempfile().unwrap();
+        let metadata = file.metadata().unwrap();
+        let identity = identify_and_lock(&file, &metadata).unwrap();
+        let boot_id = fs::read_to_string(BOOT_ID).unwrap();
+        assert_eq!(identity, format!("{} {} {}", boot_id.trim(), metadata.dev(), metadata.ino()));
     }
 }

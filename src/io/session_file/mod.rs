@@ -242,4 +242,21 @@ mod tests {
 
         assert!(SessionFile::acquire(&path).unwrap().is_some());
     }
+
+    #[test]
+    fn earlier_session_neither_removes_nor_replaces_the_ticket_of_the_next_one() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = SessionFile::acquire(&directory.path().join("session")).unwrap().unwrap();
+        let content = || std::fs::read_to_string(&file.path).unwrap();
+        let record = |id| Record { session_id: SessionId(id), password: vec![7; 16].into() };
+        let earlier = StoredTicket::default();
+        earlier.store(&file, &record(1));
+        StoredTicket::default().store(&file, &record(2));
+        let next = record(2).encode(&file.identity);
+
+        earlier.withdraw().unwrap();
+        assert_eq!(content(), next);
+        earlier.store(&file, &record(1));
+        assert_eq!(content(), next);
+    }
 }

@@ -290,3 +290,34 @@ fn client_reconnects_after_a_temporary_sasl_error() {
     pair.wait(Duration::from_millis(20));
     assert_eq!(pair.log(), ["connect zk:1"]);
 }
+
+/// Otherwise, an impostor would only have to say that it is read-only.
+#[test]
+fn read_only_server_gets_no_request_before_the_login() {
+    let mut pair = Pair::new(Config { read_only: true, ..polite() });
+    pair.submit(OpCode::GetData, "a");
+    pair.step(Input::Connected);
+    pair.inbox.clear();
+    pair.greet_as(7, 9000, true);
+    assert_eq!(pair.tokens(), ["hello"]);
+    pair.log();
+    pair.token(1, Some(b"bye"));
+    assert_eq!(pair.log(), ["authenticated", "state ConnectedReadOnly"]);
+}
+
+/// Otherwise, an impostor could replay the proof from an earlier login.
+#[cfg(feature = "sasl")]
+#[test]
+fn same_challenge_gets_another_response_in_each_login() {
+    let mechanism = Arc::new(crate::sasl::DigestMd5::new("bob", "secret"));
+    let mut pair = Pair::new(Config { sasl: Some(Sasl::new(mechanism, 1)), ..config() });
+    let [first, second] = [1, 3].map(|xid| {
+        pair.shake_hands(7);
+        pair.token(xid, Some(b"nonce=n,algorithm=md5-sess"));
+        let response = pair.tokens().remove(1);
+        pair.step(Input::Broken);
+        pair.wait(Duration::from_millis(20));
+        response
+    });
+    assert_ne!(first, second);
+}
