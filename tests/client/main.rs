@@ -23,6 +23,7 @@
 //! | `paths`, `tree` | whole paths and subtrees, quotas |
 //! | `keys` | node names for arbitrary keys |
 //! | `proven` | writes that are proven after a lost reply |
+//! | `unproven` | writes whose outcome stays unknown; only on our server |
 //! | `sweeper` | nodes whose deletion is refused; only on our server |
 //! | `transact` | transactions that are repeated after a conflict |
 //! | `features` | compressed data, and values of the user's own types |
@@ -86,4 +87,5 @@ mod sweeper;
 mod tapped;
 mod transact;
 mod tree;
+mod unproven;
 mod unwatch;

@@ -1,14 +1,15 @@
-//! What the client logs about nodes that it has given up, and may not delete. These tests run on
-//! our server only, on a paused clock.
+//! Nodes that the client has given up: which ones it deletes, and what it logs if it may not. These
+//! tests run on our server only, on a paused clock.
 
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use tokio::time::sleep;
 use tracing::level_filters::LevelFilter;
-use znode::__private::OrphanNode;
-use znode::{Acl, Client, ConnectOptions, CreateMode, Op, Perms, Reservation};
+use znode::__private::{CleanupOp, OrphanNode, Ownership};
+use znode::{Acl, Client, CreateMode, Op, Perms, Reservation};
 use znode_testing::TestingServer;
-use znode_tests::support::{Capture, Wire, soon};
+use znode_tests::support::{Capture, connect_wired, soon};
 
 /// Gives up a node below each of `parents` nodes that allow no deletion.
 async fn give_up_nodes(client: &Client, parents: usize) {
@@ -42,13 +43,53 @@ async fn each_node_is_logged_once_with_more_parents_than_a_session_remembers() {
 #[tokio::test(start_paused = true)]
 async fn throttled_attempt_does_not_hide_a_later_refusal() {
     let server = TestingServer::start().await.unwrap();
-    let wire = Wire::over(server.connector());
-    let options = ConnectOptions::new().connector(wire.clone());
-    let client = options.connect(&server.connect_string()).await.unwrap();
+    let (client, wire) = connect_wired(&server).await;
     give_up_nodes(&client, 1).await;
 
     // A round sends `sync`, `exists` and `delete`.
     let deletion = wire.requests() + 2;
     wire.throttle(deletion..deletion + 1);
     assert_eq!(warnings().await, 1);
+}
+
+/// Gives up a node, and returns whether its path exists after the sweeper's first rounds.
+async fn survives(client: &Client, node: OrphanNode) -> bool {
+    let path = node.path().to_owned();
+    node.sweep();
+    assert_eq!(warnings().await, 0);
+    client.exists(&path).await.unwrap().is_some()
+}
+
+fn orphan(client: &Client) -> OrphanNode {
+    OrphanNode::refused(client, "/node", Reservation::default())
+}
+
+#[tokio::test(start_paused = true)]
+async fn other_node_with_the_same_name_is_not_deleted() {
+    let server = TestingServer::start().await.unwrap();
+    let (client, other) = (server.connect().await.unwrap(), server.connect().await.unwrap());
+
+    let old = other.create("/node", "old", CreateMode::Ephemeral).await.unwrap().stat;
+    assert!(survives(&client, orphan(&client)).await, "it has another owner");
+    assert!(!survives(&other, orphan(&other)).await);
+
+    client.create("/node", "new", CreateMode::Ephemeral).await.unwrap();
+    assert!(survives(&client, orphan(&client).with_czxid(old.czxid)).await, "it is newer");
+    assert!(survives(&client, orphan(&client).with_data(b"old")).await, "it has other data");
+    assert!(!survives(&client, orphan(&client).with_data(b"new")).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_that_a_handle_takes_during_a_round_is_not_deleted() {
+    let server = TestingServer::start().await.unwrap();
+    let client = server.connect().await.unwrap();
+    client.create("/node", "", CreateMode::Ephemeral).await.unwrap();
+
+    // The sweeper calls this between its read and its deletion.
+    let ownership = OnceLock::new();
+    let take = CleanupOp::new(move |client| {
+        ownership.get_or_init(|| Ownership::new(&client, "/node"));
+        async { None }
+    });
+    assert!(survives(&client, orphan(&client).with_cleanup_op(Some(take))).await);
 }

@@ -3,9 +3,18 @@
 use std::future::Future;
 
 use futures::StreamExt;
-use znode::{Client, State};
+use znode::{Client, ConnectOptions, State};
+use znode_testing::TestingServer;
 
 use super::{Raw, Wire, reach};
+
+/// Connects a client whose connection the test controls. It needs no socket, so the clock can be
+/// paused.
+pub async fn connect_wired(server: &TestingServer) -> (Client, Wire) {
+    let wire = Wire::over(server.connector());
+    let options = ConnectOptions::new().connector(wire.clone());
+    (options.connect(&server.connect_string()).await.unwrap(), wire)
+}
 
 /// Waits until the client is in this state.
 #[track_caller]

@@ -28,7 +28,7 @@ pub use apache::{Apache, ApacheEnsemble, zookeeper_script};
 pub use capture::{Capture, RecordedSpan};
 pub use controls::{given_seed, scale, scaled, size};
 pub use jobs::{run_one_period, with_wall_clock};
-pub use link::{disconnect, end_session, expire, readmit, reconnect, state_is};
+pub use link::{connect_wired, disconnect, end_session, expire, readmit, reconnect, state_is};
 pub use open_files::allow_many_open_files;
 pub use ports::{reserved_address, reserved_port};
 pub use raw::Raw;

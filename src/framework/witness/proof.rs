@@ -128,3 +128,16 @@ fn parse_fence(data: &[u8]) -> Option<i32> {
     let text = str::from_utf8(data).ok()?;
     text.strip_prefix(FENCE_PREFIX)?.parse().ok()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Otherwise, transactions that were executed would be sent again.
+    #[test]
+    fn missing_witness_proves_nothing_if_it_has_existed() {
+        let step = |known| Proof::new(known, 2).found(Finding::Missing, false);
+        assert!(matches!(step(0), ProofStep::Done(Proved { executed: 0, .. })));
+        assert!(matches!(step(1), ProofStep::Deleted));
+    }
+}

@@ -389,3 +389,16 @@ impl Pair {
         frames.iter().map(asked).collect()
     }
 }
+
+#[test]
+fn watcher_still_gets_its_event_after_a_refused_removal() {
+    let mut pair = Pair::connected();
+    pair.watch(1, "/a", Want::Data, "read");
+    pair.reply(1, 5, ErrorCode::Ok);
+    let watch = WatchEffect::Remove { path: "/a".into(), kind: WatcherType::Data };
+    let op = OpCode::RemoveWatches;
+    pair.step(Input::Submit(Request { op, body: &[], watch, reply: "removal" }));
+    pair.reply(2, 5, ErrorCode::ThrottledOp);
+    pair.notify(EventType::NodeDeleted, "/a");
+    assert_eq!(pair.log(), ["read Ok", "removal ThrottledOp", "watcher 1 NodeDeleted /a"]);
+}

@@ -1,0 +1,92 @@
+//! Lost replies after which a node only seems to show the outcome of a write. These tests run on
+//! our server only, on a paused clock.
+
+use znode::proto::OpCode;
+use znode::{Acl, CreateMode, Outcome, Perms, Version, Zxid};
+use znode_testing::TestingServer;
+use znode_tests::support::{Wire, connect_wired, soon};
+
+/// Waits until the client has given up its stalled connection, and lets it use the next one.
+async fn end_silence(wire: &Wire) {
+    wire.until_attempts(2).await;
+    wire.resume();
+}
+
+#[tokio::test(start_paused = true)]
+async fn create_proven_does_not_return_the_new_node_of_another_session() {
+    let server = TestingServer::start().await.unwrap();
+    let (client, wire) = connect_wired(&server).await;
+    let other = server.connect().await.unwrap();
+    other.create("/a", "", CreateMode::Ephemeral).await.unwrap();
+
+    wire.cut_before_reply(OpCode::Create2);
+    let error = soon(client.create_proven("/a", "", CreateMode::Ephemeral)).await.unwrap_err();
+    assert_eq!(error.outcome(), Outcome::Unknown);
+}
+
+/// The silent server may execute the request after the older node was deleted.
+#[tokio::test(start_paused = true)]
+async fn older_node_proves_nothing_about_a_create_that_may_be_late() {
+    let server = TestingServer::start().await.unwrap();
+    let (client, wire) = connect_wired(&server).await;
+    client.create("/a", "", CreateMode::Ephemeral).await.unwrap();
+
+    wire.stall();
+    let creating = soon(client.create_proven("/a", "", CreateMode::Ephemeral));
+    let (created, ()) = tokio::join!(creating, end_silence(&wire));
+    assert_eq!(created.unwrap_err().outcome(), Outcome::Unknown);
+}
+
+/// The silent server may execute the first attempt after the ACL has changed.
+#[tokio::test(start_paused = true)]
+async fn refused_second_attempt_proves_nothing_about_a_write_that_may_be_late() {
+    let server = TestingServer::start().await.unwrap();
+    let (client, wire) = connect_wired(&server).await;
+    let acl = [Acl::new(Perms::READ | Perms::ADMIN, "world", "anyone").unwrap()];
+    let read = client.create_with_acl("/a", "", CreateMode::Persistent, &acl).await.unwrap().stat;
+
+    wire.stall();
+    let writing = soon(client.set_data_proven("/a", "ours", &read));
+    let (written, ()) = tokio::join!(writing, end_silence(&wire));
+    assert_eq!(written.unwrap_err().outcome(), Outcome::Unknown);
+}
+
+#[tokio::test(start_paused = true)]
+async fn write_that_was_overwritten_is_not_reported_as_rejected() {
+    let server = TestingServer::start().await.unwrap();
+    let (client, wire) = connect_wired(&server).await;
+    let other = server.connect().await.unwrap();
+    let read = client.create("/a", "", CreateMode::Persistent).await.unwrap().stat;
+
+    wire.cut_before_reply(OpCode::SetData);
+    wire.refuse();
+    let overwrite = async {
+        wire.until_cut().await;
+        other.set_data("/a", "theirs", Version(1)).await.unwrap();
+        wire.admit();
+    };
+    let (written, ()) = tokio::join!(soon(client.set_data_proven("/a", "ours", &read)), overwrite);
+    assert_eq!(written.unwrap_err().outcome(), Outcome::Unknown);
+}
+
+#[tokio::test(start_paused = true)]
+async fn find_protected_ignores_a_persistent_node_from_before_the_request() {
+    let server = TestingServer::start().await.unwrap();
+    let client = server.connect().await.unwrap();
+    let created = client.create_protected("/a", "", CreateMode::Persistent).await.unwrap();
+
+    let find = |seen| client.find_protected(&created.path, CreateMode::Persistent, seen);
+    assert!(find(Zxid(created.stat.czxid.0 - 1)).await.unwrap().is_some());
+    assert!(find(created.stat.czxid).await.unwrap().is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn delete_all_has_an_unknown_outcome_if_its_session_ends_after_a_lost_reply() {
+    let server = TestingServer::start().await.unwrap();
+    let (client, wire) = connect_wired(&server).await;
+    client.create("/a", "", CreateMode::Persistent).await.unwrap();
+
+    wire.cut_before_reply(OpCode::Multi);
+    wire.refuse();
+    assert_eq!(soon(client.delete_all("/a")).await.unwrap_err().outcome(), Outcome::Unknown);
+}
