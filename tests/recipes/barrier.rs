@@ -7,10 +7,12 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::join_all;
 use znode::proto::OpCode;
-use znode::{Acl, Client, CreateMode, ErrorKind, Op, Parents, State, Version};
+use znode::{
+    Acl, Client, ConnectOptions, CreateMode, ErrorKind, Op, Parents, State, Supervisor, Version,
+};
 use znode_recipes::{Barrier, CountdownLatch, DoubleBarrier, Inside, RecipeErrorKind};
 use znode_testing::TestingServer;
-use znode_tests::support::{Task, spawn};
+use znode_tests::support::{Task, connect_wired, spawn};
 
 use crate::fixture::{CUTS, Fixture, Wire, is_pending, reconnect, soon, state_is};
 
@@ -561,4 +563,64 @@ async fn a_countdown_latch_does_not_open_when_its_node_is_deleted() {
     assert!(is_pending(&mut waiting));
     assert_eq!(soon(latch.count_down()).await.unwrap(), 0);
     soon(waiting).await.unwrap().unwrap();
+}
+
+/// Starts a member, and returns when it only waits for an event. The clock must be paused.
+async fn first_of_two(client: &Client) -> Task<Inside> {
+    let mut entering = enter(client, 2).await;
+    assert!(tokio::time::timeout(SHORT_WAIT, &mut entering).await.is_err());
+    entering
+}
+
+/// All members are deleted before the last one lists them, or after it has counted enough of them.
+#[tokio::test(start_paused = true)]
+async fn member_whose_node_is_deleted_joins_again_instead_of_passing() {
+    for op in [OpCode::Exists, OpCode::GetChildren] {
+        let server = TestingServer::start().await.unwrap();
+        let (client, wire) = connect_wired(&server).await;
+        let other = server.connect().await.unwrap();
+        other.ensure_path(DOUBLE, Parents::Persistent).await.unwrap();
+        let _first = first_of_two(&other).await;
+        let barrier = double(&client, 2);
+        let mut entering = Box::pin(barrier.enter());
+        // The deletions happen while the reply to `op` is on its way.
+        wire.slow(1_000);
+        assert!(is_pending(&mut entering));
+        wire.until(op, 1).await;
+
+        for name in other.get_children(DOUBLE).await.unwrap() {
+            other.delete(&format!("{DOUBLE}/{name}"), Version::ANY).await.unwrap();
+        }
+        assert!(tokio::time::timeout(100 * SHORT_WAIT, &mut entering).await.is_err(), "{op:?}");
+        assert_eq!(barrier.members().await.unwrap(), 1, "{op:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn member_does_not_take_an_old_ready_node_for_its_lost_write() {
+    let server = TestingServer::start().await.unwrap();
+    let (client, wire) = connect_wired(&server).await;
+    let other = server.connect().await.unwrap();
+    other.ensure_path(&format!("{DOUBLE}/ready"), Parents::Persistent).await.unwrap();
+    let first = first_of_two(&other).await;
+
+    wire.cut_before_arrival(OpCode::Multi);
+    let _second = soon(double(&client, 2).enter()).await.unwrap();
+    let _first = soon(first).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn member_in_a_new_session_keeps_the_nodes_of_other_members() {
+    let server = TestingServer::start().await.unwrap();
+    let options = ConnectOptions::new().connector(server.connector());
+    let supervisor = Supervisor::connect(options, &server.connect_string()).await.unwrap();
+    let barrier = DoubleBarrier::supervised(&supervisor, DOUBLE, 2).unwrap();
+    assert!(barrier.enter_timeout(SHORT_WAIT).await.unwrap().is_none());
+    let first = first_of_two(&server.connect().await.unwrap()).await;
+
+    let generation = supervisor.generation();
+    assert!(server.expire(supervisor.client().session_id()).await);
+    soon(supervisor.next_session(generation)).await.unwrap();
+    let _second = soon(barrier.enter()).await.unwrap();
+    let _first = soon(first).await.unwrap();
 }

@@ -8,13 +8,17 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::StreamExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional, duplex};
 use tokio::time::Instant;
-use znode::proto::OpCode;
-use znode::{Client, ConnectOptions, CreateMode, Outcome, Parents, State, Version};
+use znode::proto::{ConnectRequest, Decoder, JutePut, OpCode};
+use znode::{
+    Client, ConnectOptions, Connecting, Connector, CreateMode, HostPort, Outcome, Parents,
+    SessionId, State, Transport, Version,
+};
 use znode_recipes::{Guard, GuardState, LockErrorKind, LockOptions, LostReason, Mutex};
 use znode_testing::{InstanceSpec, TestingServer};
 
-use crate::fixture::{LOCK, is_pending, soon};
+use crate::fixture::{LOCK, is_pending, reconnect, soon};
 use znode_tests::support::{Wire, spawn};
 
 const T: Duration = Duration::from_secs(30);
@@ -75,7 +79,7 @@ async fn a_read_does_not_extend_the_deadline_of_a_guard() {
     // After a handshake, one write is enough.
     pass(T / 4).await;
     let before = now();
-    crate::fixture::reconnect(&client, &wire).await;
+    reconnect(&client, &wire).await;
     assert_eq!(guard.deadline(), Some(read + REACH));
     client.create("/c", "", CreateMode::Persistent).await.unwrap();
     assert!((before + REACH..=now() + REACH).contains(&guard.deadline().unwrap()));
@@ -334,4 +338,50 @@ async fn strict_lock_that_no_renewal_can_prove_names_the_tick_time() {
     pass(T).await;
     let error = mutex.lock().await.unwrap_err().to_string();
     assert!(error.contains("tick_time is too long for the session timeout"), "{error}");
+}
+
+/// Makes the server grant a third of [`T`] to a client that resumes its session.
+#[derive(Debug)]
+struct Shortening(Wire);
+
+impl Connector for Shortening {
+    fn connect(&self, host: &HostPort) -> Connecting {
+        let connecting = self.0.connect(host);
+        let (client, mut relay) = duplex(4096);
+        spawn(async move {
+            let mut server = connecting.await?;
+            let len = relay.read_u32().await?;
+            let mut frame = vec![0; len as usize];
+            relay.read_exact(&mut frame).await?;
+            let mut request: ConnectRequest<'_> = Decoder::new(&frame).read().unwrap();
+            if request.session_id != SessionId::NONE {
+                request.timeout_ms /= 3;
+            }
+            let mut changed = len.to_be_bytes().to_vec();
+            changed.put(&request);
+            server.write_all(&changed).await?;
+            copy_bidirectional(&mut relay, &mut server).await
+        });
+        Box::pin(async { Ok(Box::new(client) as Box<dyn Transport>) })
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn overdue_node_stays_until_a_deadline_from_before_a_shorter_session_timeout() {
+    let server = TestingServer::start().await.unwrap();
+    let wire = Wire::over(server.connector());
+    let options = ConnectOptions::new().session_timeout(T).connector(Shortening(wire.clone()));
+    let client = options.tick_time(TICK).connect(&server.connect_string()).await.unwrap();
+    let guard = lock(&client, LockOptions::new().strict()).await;
+    let promised = guard.deadline().unwrap();
+
+    // Pings keep the session alive, but no renewal succeeds.
+    wire.throttle(0..usize::MAX);
+    reconnect(&client, &wire).await;
+    pass(T / 2).await;
+    assert_eq!(guard.state(), GuardState::Lost(LostReason::Overdue));
+    wire.throttle(0..0);
+
+    let _next = soon(lock(&server.connect().await.unwrap(), LockOptions::new())).await;
+    assert!(now() >= promised, "{:?} too early", promised - now());
 }

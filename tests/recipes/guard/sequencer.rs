@@ -2,6 +2,7 @@
 
 use znode::{CreateMode, ErrorKind, Op};
 use znode_recipes::{LockErrorKind, Mode, Mutex, Sequencer};
+use znode_testing::TestingServer;
 
 use crate::fixture::{Fixture, LOCK, delete, soon};
 
@@ -70,5 +71,24 @@ async fn clients_can_verify_a_sequencer_if_its_lock_is_below_their_chroot() {
         let error = soon(sequencer.verify(&elsewhere)).await.unwrap_err();
         assert_eq!(error.kind(), LockErrorKind::InvalidPath, "{chroot}");
         assert_eq!(sequencer.check(&elsewhere).unwrap_err().kind(), LockErrorKind::InvalidPath);
+    }
+}
+
+/// A system that accepted such a fencing token would refuse the next holder.
+#[tokio::test(start_paused = true)]
+async fn sequencer_with_a_raised_fencing_token_is_invalid() {
+    let server = TestingServer::start().await.unwrap();
+    let client = server.connect().await.unwrap();
+    let guard = soon(Mutex::new(&client, LOCK).lock()).await.unwrap();
+    let path = guard.path();
+    for raised_by in [0, 1] {
+        let fields = format!("1:x:{:x}:{:x}", guard.token().0 + raised_by, client.session_id().0);
+        // The checksum is FNV-1a.
+        let mut checksum: u32 = 0x811c_9dc5;
+        for byte in format!("{fields}:{path}").bytes() {
+            checksum = (checksum ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+        }
+        let sequencer: Sequencer = format!("{fields}:{checksum:08x}:{path}").parse().unwrap();
+        assert_eq!(soon(sequencer.verify(&client)).await.unwrap(), raised_by == 0);
     }
 }

@@ -11,7 +11,7 @@ use tokio::time::{advance, sleep};
 use znode::{Client, ConnectOptions, State};
 use znode_recipes::{
     GuardState, LeaderLatch, LockErrorKind, LockOptions, LostReason, MultiLock, Mutex, NodeState,
-    Partitioner, PersistentNode,
+    Partitioner, PersistentNode, Semaphore,
 };
 use znode_testing::TestingServer;
 
@@ -92,6 +92,21 @@ async fn reply_that_is_older_than_the_session_grants_no_lock() {
     client.sync("/").await.unwrap();
     stall(TIMEOUT);
     assert!(lock.await.unwrap_err().is_session_over());
+}
+
+#[tokio::test(start_paused = true)]
+async fn request_that_is_polled_after_its_session_gets_no_permit() {
+    let server = TestingServer::start().await.unwrap();
+    let (client, _wire) = connect(&server).await;
+    let semaphore = Semaphore::new(&client, LOCK, 1);
+    // The first request checks the path, which needs another poll.
+    semaphore.acquire().await.unwrap().release().await.unwrap();
+    let mut permit = pin!(semaphore.acquire());
+    assert!(permit.as_mut().now_or_never().is_none());
+    sleep(TIMEOUT / 10).await; // virtual: the clock is paused
+    assert_eq!(semaphore.participants().await.unwrap().len(), 1, "a task has created the lease");
+    stall(TIMEOUT);
+    assert!(permit.await.unwrap_err().is_session_over());
 }
 
 /// Another client can get the lock before the server's answer to `close` arrives.

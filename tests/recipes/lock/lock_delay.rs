@@ -6,9 +6,10 @@ use std::time::Duration;
 use znode::proto::OpCode;
 use znode::{CreateMode, Version};
 use znode_recipes::{LockErrorKind, MultiLock, Mutex, UncleanDeath};
+use znode_testing::TestingServer;
 
 use crate::fixture::{Fixture, LOCK, children_are, delete, drop_at, is_pending, soon};
-use znode_tests::support::{Wire, in_time, spawn};
+use znode_tests::support::{Wire, connect_wired, in_time, spawn};
 
 const TOMBSTONE: &str = "/locks/one-tombstone";
 const DELAY: Duration = Duration::from_millis(150);
@@ -267,4 +268,26 @@ async fn holder_that_panics_counts_as_dead() {
     assert!(work.await.unwrap_err().is_panic());
     let next = soon(mutex(&client).lock()).await.unwrap();
     assert_eq!(next.unclean_death().map(UncleanDeath::holder), Some(&holder));
+}
+
+#[tokio::test(start_paused = true)]
+async fn contender_whose_node_is_deleted_before_it_writes_the_tombstone_gets_no_guard() {
+    let server = TestingServer::start().await.unwrap();
+    let (client, wire) = connect_wired(&server).await;
+    let other = server.connect().await.unwrap();
+    wire.cut_before_arrival(OpCode::Multi);
+    wire.refuse();
+    let mut contender = spawn(mutex(&client).lock());
+    wire.until_cut().await;
+
+    other.delete_all(LOCK).await.unwrap();
+    let holder = soon(mutex(&other).lock()).await.unwrap();
+    wire.admit();
+    tokio::select! {
+        biased;
+        result = &mut contender => panic!("the contender did not wait: {result:?}"),
+        () = children_are(&other, 2) => {}
+    }
+    holder.release().await.unwrap();
+    assert_eq!(soon(contender).await.unwrap().unwrap().unclean_death(), None);
 }
