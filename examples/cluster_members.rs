@@ -52,16 +52,16 @@ async fn main() -> Result<(), Error> {
     timeline.say("main", "host-2 has its cable pulled out");
     controller.command("host-2", "work 5").await?;
     controller.wait_until(|seen| !seen.contains_key("host-2")).await?;
-    let left = Queue::new(&controller.client, "/commands/host-2");
-    while let Some(command) = left.try_take().await? {
+    let abandoned = Queue::new(&controller.client, "/commands/host-2");
+    while let Some(command) = abandoned.try_take().await? {
         let text = String::from_utf8(command.data().to_vec())?;
         timeline.say("controller", format!("host-2 has left, and host-3 gets its command: {text}"));
         // One transaction, so that a failure cannot leave the command in both queues.
         command.ack_and_put(&Queue::new(&controller.client, "/commands/host-3"), text).await?;
     }
-    let instead =
+    let has_taken_over =
         |seen: &BTreeMap<_, _>| seen.get("host-3").is_some_and(|it| it == "has done work 5");
-    controller.wait_until(instead).await?;
+    controller.wait_until(has_taken_over).await?;
 
     for who in ["host-1", "host-3"] {
         controller.command(who, "leave").await?;

@@ -67,7 +67,8 @@ fn orphan(client: &Client) -> OrphanNode {
 #[tokio::test(start_paused = true)]
 async fn other_node_with_the_same_name_is_not_deleted() {
     let server = TestingServer::start().await.unwrap();
-    let (client, other) = (server.connect().await.unwrap(), server.connect().await.unwrap());
+    let client = server.connect().await.unwrap();
+    let other = server.connect().await.unwrap();
 
     let old = other.create("/node", "old", CreateMode::Ephemeral).await.unwrap().stat;
     assert!(survives(&client, orphan(&client)).await, "it has another owner");

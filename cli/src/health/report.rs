@@ -66,8 +66,8 @@ pub(super) fn exempt_learners(all: &mut [Report]) {
         return;
     }
     for report in all {
-        if let (Some("follower" | "observer"), Verdict::Fault(_)) = (report.role(), &report.verdict)
-        {
+        let is_learner = matches!(report.role(), Some("follower" | "observer"));
+        if is_learner && matches!(report.verdict, Verdict::Fault(_)) {
             report.verdict = Verdict::WaitsForLeader(
                 "no leader answers, so the server cannot serve clients".to_owned(),
             );

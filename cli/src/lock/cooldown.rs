@@ -149,7 +149,8 @@ impl<'a> Cooldown<'a> {
         let mut attempts = 0;
         loop {
             let op = match self.read().await? {
-                // The reply to the previous attempt was lost.
+                // The data is stored already. That happens after a lost reply, when the retry in
+                // `send_guarded` conflicts with its own write.
                 Some(stored) if new_data == Some(&stored.data[..]) => return Ok(()),
                 Some(Stored { data, stat, .. }) => {
                     Op::set_data(&self.path, new_data.unwrap_or(&data), stat.version)

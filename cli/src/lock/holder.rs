@@ -225,8 +225,8 @@ impl HeldLock {
     /// Reports again and again how long no other client can get the lock, until the command has
     /// ended. Ends the command if the process that runs it does not do so in time.
     ///
-    /// Signals have no effect before the process that runs the command has died. Later ones wait in
-    /// `signals`.
+    /// Signals are discarded while the process that runs the command is alive. Those that arrive
+    /// after its death stay in `signals`, for the caller.
     async fn keep(&mut self, pipes: &mut Pipes, signals: &mut Signals) -> io::Result<Outcome> {
         let token = self.guard.token().0;
         let session_timeout = self.client.session_timeout();
@@ -247,8 +247,8 @@ impl HeldLock {
             };
             let is_late = now()? >= kill_at;
             if is_late {
-                // If this process was stopped, instructions may be waiting that the runtime does
-                // not know of yet.
+                // After a `SIGSTOP` of this process, a `Release` may be waiting in the pipe. The
+                // yield lets the runtime notice that before the command is ended.
                 yield_now().await;
             }
 
@@ -266,7 +266,8 @@ impl HeldLock {
                             command = Target::new(process, self.supervisor_group, orphans);
                         }
                         Some(Instruction::Release { has_succeeded }) => break has_succeeded,
-                        // The other process has died, so nothing else ends the command.
+                        // The other process has died, so nothing else ends the command. A read
+                        // error and an invalid line count as its death, too.
                         None => {
                             self.end(command).await?;
                             break false;

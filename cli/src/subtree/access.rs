@@ -1,8 +1,8 @@
 //! The ACL of a node that an import has not finished.
 //!
-//! The list of a node may forbid the import to create its children. So the node first gets a list
-//! with two more entries, and its own list when everything below it is written. One entry gives the
-//! importing session all permissions; other clients never get more than the final list allows. The
+//! The ACL of a node may forbid the import to create its children. So the node first gets an ACL
+//! with two more entries, and its own ACL when everything below it is written. One entry gives the
+//! importing session all permissions; other clients never get more than the final ACL allows. The
 //! other entry allows nothing, and tells a second run that the node is unfinished.
 
 use znode::{Acl, Perms};
@@ -23,7 +23,7 @@ impl Marks {
     /// What is assumed for an input in which all nodes are open.
     pub(crate) const ANONYMOUS: Self = Self { has_identity: false, has_digest: true };
 
-    /// Returns the list that a node has until it gets this one.
+    /// Returns the ACL that a node has until it gets this one.
     pub(crate) fn add_to(self, acl: &[Acl]) -> Vec<Acl> {
         let access = (!is_open(acl)).then(Acl::creator_all);
         acl.iter().cloned().chain(access).chain(self.has_digest.then(mark)).collect()
@@ -36,7 +36,7 @@ pub(crate) fn mark() -> Acl {
     mark.expect("the id has a user and a hash")
 }
 
-/// Returns a list that allows what both lists allow.
+/// Returns an ACL that allows what both ACLs allow.
 pub(crate) fn common(one: &[Acl], other: &[Acl]) -> Vec<Acl> {
     let reduced = |entry: &Acl| {
         let perms = Perms(granted(one, entry).0 & granted(other, entry).0);
@@ -46,15 +46,15 @@ pub(crate) fn common(one: &[Acl], other: &[Acl]) -> Vec<Acl> {
     one.iter().chain(other).filter_map(reduced).collect()
 }
 
-/// Returns whether the old list lets a client read, or give itself that permission, and the new
-/// list does not.
+/// Returns whether the old ACL lets a client read, or give itself that permission, and the new
+/// ACL does not.
 pub(crate) fn loses_reader(old: &[Acl], new: &[Acl]) -> bool {
     let mut readers =
         old.iter().filter(|entry| entry.perms().intersects(Perms::READ | Perms::ADMIN));
     readers.any(|entry| !granted(new, entry).intersects(Perms::READ))
 }
 
-/// Returns whether the list of a node has all wanted entries. A server replaces an entry of the
+/// Returns whether the ACL of a node has all wanted entries. A server replaces an entry of the
 /// scheme `auth` by the identities of its writer.
 pub(crate) fn contains(found: &[Acl], wanted: &[Acl]) -> bool {
     wanted.iter().all(|entry| is_auth(entry) || found.contains(entry))
@@ -64,7 +64,7 @@ pub(crate) fn is_auth(entry: &Acl) -> bool {
     entry.scheme() == "auth"
 }
 
-/// Returns whether a list is that of an unfinished node.
+/// Returns whether an ACL is that of an unfinished node.
 pub(crate) fn is_marked(acl: &[Acl]) -> bool {
     let is_import = |id: &str| id.split_once(':').is_some_and(|(user, _)| user == IMPORT_USER);
     acl.iter().any(|entry| entry.scheme() == "digest" && is_import(entry.id()))
@@ -75,7 +75,7 @@ pub(crate) fn is_open(acl: &[Acl]) -> bool {
     of_world(acl) == Perms::ALL
 }
 
-/// Returns whether some clients cannot compare the data or the list with the input.
+/// Returns whether some clients cannot compare the data or the ACL with the input.
 pub(crate) fn is_private(acl: &[Acl]) -> bool {
     let has_hash = acl.iter().any(|entry| entry.scheme() == "digest");
     let world = of_world(acl);
@@ -89,7 +89,7 @@ pub(crate) fn has_hidden_hash(acl: &[Acl]) -> bool {
     acl.iter().any(|entry| entry.scheme() == "digest" && entry.id().ends_with(":x"))
 }
 
-/// Returns what a list allows the identity of an entry.
+/// Returns what an ACL allows the identity of an entry.
 fn granted(acl: &[Acl], to: &Acl) -> Perms {
     let entries = acl.iter().filter(|entry| (entry.scheme(), entry.id()) == (to.scheme(), to.id()));
     entries.fold(of_world(acl), |perms, entry| perms | entry.perms())

@@ -33,7 +33,8 @@ fn explore_two_deposits(is_fenced: bool) {
         let sqlite = Arc::new(Mutex::new(open()?));
         let sums = [10, 50];
         let contenders = sums.map(|sum| {
-            let (for_program, sqlite) = (world.clone(), Arc::clone(&sqlite));
+            let for_program = world.clone();
+            let sqlite = Arc::clone(&sqlite);
             world.program(move |servers| async move {
                 let options = ConnectOptions::new().session_timeout(Duration::from_secs(4));
                 let zk = Supervisor::start(options, &servers)?;
@@ -41,6 +42,7 @@ fn explore_two_deposits(is_fenced: bool) {
                 deposit(&db.zk, &db, 1, sum).await
             })
         });
+
         let mut possible = vec![100];
         for (contender, sum) in contenders.into_iter().zip(sums) {
             let deposited: Vec<i64> = possible.iter().map(|balance| balance + sum).collect();
@@ -52,6 +54,7 @@ fn explore_two_deposits(is_fenced: bool) {
                 failed => panic!("{failed:?}"),
             }
         }
+
         // Waits until the fault is over, and a late write has arrived.
         world.after_faults().await;
         let balance = query(&sqlite.lock().unwrap(), "SELECT balance FROM account", &[]);

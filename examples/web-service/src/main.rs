@@ -37,6 +37,10 @@ const SERVICE: &str = "web";
 /// after some time: Kubernetes after 30 s.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// The longest time for which a replica then waits for the end of its session. Both timeouts
+/// together stay below those 30 s.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+
 const USAGE: &str = "usage: web-service IP:PORT, where IP is an address at which the other \
                      replicas reach this one; ZNODE_CONNECT names the servers";
 
@@ -115,7 +119,7 @@ async fn run() -> Result<(), BoxError> {
         () = overdue => eprintln!("some work was not finished in time"),
     }
     // This deletes everything that the session still owns.
-    if !matches!(timeout(Duration::from_secs(5), supervisor.close()).await, Ok(Ok(()))) {
+    if !matches!(timeout(CLOSE_TIMEOUT, supervisor.close()).await, Ok(Ok(()))) {
         eprintln!("no server has confirmed the end of the session; it will expire");
     }
     Ok(())

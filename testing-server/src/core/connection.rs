@@ -46,7 +46,7 @@ pub(crate) enum TlsState {
     /// The connection is not encrypted.
     Plain,
     /// The TLS handshake is in progress.
-    Securing,
+    Handshaking,
     /// The connection uses TLS.
     Secure,
 }

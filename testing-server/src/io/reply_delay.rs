@@ -37,7 +37,7 @@ impl ReplyDelay {
             self.waiting.push_back((last.max(now + self.by), std::mem::take(output)));
         }
 
-        let due_count = self.waiting.iter().take_while(|(due_count, _)| *due_count <= now).count();
+        let due_count = self.waiting.iter().take_while(|(due, _)| *due <= now).count();
         for (_, bytes) in self.waiting.drain(..due_count) {
             output.extend_from_slice(&bytes);
         }

@@ -95,6 +95,15 @@ pub(crate) struct ShellInfo {
     pub(crate) trace_mask: Option<String>,
 }
 
+/// How much a reply says about each connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Detail {
+    /// The address, and the counts of requests and packets.
+    Brief,
+    /// Also the session, the last request and the latencies.
+    Full,
+}
+
 impl Command {
     /// Returns the command with this name, and its primary name.
     pub(crate) fn find(name: &str) -> Option<(Self, &'static str)> {
@@ -162,7 +171,7 @@ impl ServerCore {
                 self.replica.reset_connections(out);
                 Map::new()
             }
-            Command::Connections => self.replica.all_connections(out, false),
+            Command::Connections => self.replica.all_connections(out, Detail::Full),
             Command::Dirs => vec![
                 entry("datadir_size", Json::whole(facts.sizes.snapshots)),
                 entry("logdir_size", Json::whole(facts.sizes.logs)),
@@ -198,7 +207,7 @@ impl ServerCore {
             }
             Command::Stats => {
                 let mut entries = self.server_entries(facts);
-                entries.extend(self.replica.all_connections(out, true));
+                entries.extend(self.replica.all_connections(out, Detail::Brief));
                 entries
             }
             Command::SystemProperties => {
@@ -309,16 +318,18 @@ impl Replica {
         buffer_sizes(last, min, max)
     }
 
-    fn all_connections(&self, out: &Outbox, brief: bool) -> Map {
+    fn all_connections(&self, out: &Outbox, detail: Detail) -> Map {
         let of = |secure: bool| {
             let all = self.connections.iter();
             let all = all.filter(|connection| (connection.tls != TlsState::Plain) == secure);
-            Json::List(all.map(|one| Json::Map(self.connection_entries(one, out, brief))).collect())
+            Json::List(
+                all.map(|one| Json::Map(self.connection_entries(one, out, detail))).collect(),
+            )
         };
         vec![entry("connections", of(false)), entry("secure_connections", of(true))]
     }
 
-    fn connection_entries(&self, connection: &Connection, out: &Outbox, brief: bool) -> Map {
+    fn connection_entries(&self, connection: &Connection, out: &Outbox, detail: Detail) -> Map {
         let interest = i32::from(connection.phase != Phase::Handshake);
         let mut entries = vec![
             entry("remote_socket_address", Json::text(connection.peer.to_string())),
@@ -327,7 +338,7 @@ impl Replica {
             entry("packets_received", Json::whole(connection.stats.received)),
             entry("packets_sent", Json::whole(out.sent_to(connection.id))),
         ];
-        if brief {
+        if detail == Detail::Brief {
             return entries;
         }
 

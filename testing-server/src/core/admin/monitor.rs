@@ -74,9 +74,9 @@ impl ServerCore {
         metrics.gauge("approximate_data_size", self.replica.tree.data_size());
         metrics.gauge("uptime", self.replica.now.since(self.replica.started).as_millis());
 
-        let securing = |connection: &&Connection| connection.tls == TlsState::Securing;
-        let securing = self.replica.connections.iter().filter(securing).count();
-        metrics.gauge("outstanding_tls_handshake", securing);
+        let is_handshaking = |connection: &&Connection| connection.tls == TlsState::Handshaking;
+        let handshakes = self.replica.connections.iter().filter(is_handshaking).count();
+        metrics.gauge("outstanding_tls_handshake", handshakes);
 
         if let Some(peer) = &self.peer {
             peer.put_metrics(self.replica.now, metrics);

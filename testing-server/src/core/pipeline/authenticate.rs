@@ -32,7 +32,7 @@ impl Replica {
     /// Records that a connection has started a TLS handshake.
     pub(crate) fn tls_handshake_started(&mut self, conn: ConnId) {
         if let Some(connection) = self.connections.get_mut(conn) {
-            connection.tls = TlsState::Securing;
+            connection.tls = TlsState::Handshaking;
         }
     }
 

@@ -81,8 +81,8 @@ impl World {
         }
     }
 
-    /// Asks for a random reconfiguration: one or two servers join, leave or change their role, or
-    /// all members change.
+    /// Asks for a random reconfiguration: one or two servers join or leave, or each server does one
+    /// of the two at random. A member that joins again gets the drawn role and port.
     fn reconfigure(&mut self, server: usize, other: usize) {
         const QUORUM_PORT: u16 = 1;
         const OTHER_QUORUM_PORT: u16 = 3;
@@ -116,12 +116,12 @@ impl World {
             current_config_id: -1,
         };
 
-        for server in 0..self.servers.len() {
-            let this = &self.servers[server];
+        for receiver in 0..self.servers.len() {
+            let this = &self.servers[receiver];
             let is_leader = this.core.as_ref().is_some_and(ServerCore::is_ordering_writes);
             if is_leader && !this.is_paused {
                 // The leader may refuse the request.
-                let _ = self.ask_reconfiguration(server, &request);
+                let _ = self.ask_reconfiguration(receiver, &request);
             }
         }
     }
