@@ -193,7 +193,7 @@ pub(crate) fn readme(old: &str, results: &Results) -> Result<String, Error> {
 }
 
 /// Returns the rows of the README, with titles that need no explanation. They include our losses.
-/// The fleets are left out, because they are measured in a single round.
+/// The fleets are left out, because their rows need an explanation.
 fn readme_rows() -> [(&'static str, Row); 7] {
     let distant = |workload| Row { workload, delay: Some(DELAYS[1]) };
     let locks_kept = |setup| {
