@@ -142,8 +142,8 @@ impl<'a> Cooldown<'a> {
         Ok(Some(Stored { data, stat, record }))
     }
 
-    /// Writes `new_data` to the record's node, or else the data that it has. Creates a missing
-    /// node. Never replaces data that is not a valid record.
+    /// Writes `new_data` to the record's node. With `None`, writes the node's own data back.
+    /// Creates a missing node. Never replaces data that is not a valid record.
     async fn write(&self, new_data: Option<String>) -> Result<(), Failure> {
         let new_data = new_data.as_ref().map(String::as_bytes);
         let mut attempts = 0;

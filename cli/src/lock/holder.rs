@@ -238,6 +238,8 @@ impl HeldLock {
         let mut lost_at = None;
         let mut command = None;
         let has_succeeded = loop {
+            // A suspension is dated by the call that notices it. With a late date, it would also
+            // shorten the deadlines of requests that were sent after it.
             self.deadlines.detect_suspend()?;
 
             let kill_at = match command {
@@ -254,6 +256,7 @@ impl HeldLock {
 
             let delay = kill_at.since(now()?).min(session_timeout / CHECKS_PER_TIMEOUT);
             tokio::select! {
+                // A `Release` must not hide a loss, and the timer must not overtake a `Release`.
                 biased;
                 reason = &mut lost, if lost_at.is_none() => {
                     lost_at = Some(now()?);

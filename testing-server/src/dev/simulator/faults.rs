@@ -81,9 +81,13 @@ impl World {
         }
     }
 
-    /// Asks for a random reconfiguration: one or two servers join or leave, or each server does one
-    /// of the two at random. A member that joins again gets the drawn role and port.
+    /// Asks for a random reconfiguration: `server` joins or leaves, `other` may do so too, or each
+    /// server does one of the two. Those that join get a random role and port, even if they are
+    /// members already.
+    ///
+    /// The request need not make sense. For example, `server` and `other` may be the same.
     fn reconfigure(&mut self, server: usize, other: usize) {
+        // Each server starts with quorum port 1. Port 2 is its election port.
         const QUORUM_PORT: u16 = 1;
         const OTHER_QUORUM_PORT: u16 = 3;
 
