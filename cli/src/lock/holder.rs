@@ -238,8 +238,9 @@ impl HeldLock {
         let mut lost_at = None;
         let mut command = None;
         let has_succeeded = loop {
-            // A suspension is dated by the call that notices it. With a late date, it would also
-            // shorten the deadlines of requests that were sent after it.
+            // Check on each pass whether the machine was suspended. `Deadlines` assumes that this
+            // happened just before the check, so a late check would also shorten a deadline that
+            // was renewed after the machine woke up.
             self.deadlines.detect_suspend()?;
 
             let kill_at = match command {
