@@ -58,6 +58,7 @@ struct Pipes {
 /// A lock that this process holds for the process that runs the command.
 struct HeldLock {
     client: Client,
+    /// A strict guard, which renews its deadline in the background.
     guard: Guard,
     grace: Duration,
     deadlines: Deadlines,
@@ -73,7 +74,8 @@ enum Outcome {
     Succeeded,
     /// The command has failed or was skipped, or the process that runs it has died.
     NotSucceeded,
-    /// The lock was lost before the command ended. That was already reported.
+    /// The lock was lost before the command ended, or its deadline was not renewed in time. That
+    /// was already reported.
     Lost,
 }
 
@@ -238,9 +240,8 @@ impl HeldLock {
         let mut lost_at = None;
         let mut command = None;
         let has_succeeded = loop {
-            // Check on each pass whether the machine was suspended. `Deadlines` assumes that this
-            // happened just before the check, so a late check would also shorten a deadline that
-            // was renewed after the machine woke up.
+            // If the machine was suspended, that time counts against each deadline that was renewed
+            // before the suspension is detected. So detect it early, on each pass.
             self.deadlines.detect_suspend()?;
 
             let kill_at = match command {
@@ -251,7 +252,8 @@ impl HeldLock {
             let is_late = now()? >= kill_at;
             if is_late {
                 // After a `SIGSTOP` of this process, a `Release` may be waiting in the pipe. The
-                // yield lets the runtime notice that before the command is ended.
+                // yield lets the runtime notice it. For that reason, only a pass that has come
+                // through here may end a late command.
                 yield_now().await;
             }
 
