@@ -61,7 +61,8 @@ impl Orphans {
         Ok(Self::Adopted { except: children.map(|child| child.id).collect() })
     }
 
-    /// Recognises the orphans of the command that another process runs with this token.
+    /// Recognises the orphans of the command that another process runs with this token. They have
+    /// inherited the id of that process and the token as environment variables.
     pub(super) fn marked(supervisor: Pid, token: i64) -> Self {
         Self::Marked([format!("{SUPERVISOR}={supervisor}"), format!("{TOKEN}={token}")])
     }

@@ -241,7 +241,8 @@ impl HeldLock {
         let mut command = None;
         let has_succeeded = loop {
             // If the machine was suspended, that time counts against each deadline that was renewed
-            // before the suspension is detected. So detect it early, on each pass.
+            // before the suspension is detected. A late detection could thus end the command
+            // needlessly, so check on each pass.
             self.deadlines.detect_suspend()?;
 
             let kill_at = match command {

@@ -112,8 +112,8 @@ impl Supervision {
 }
 
 /// Returns the moment at which the process that holds the lock ends the command itself, if the
-/// command still runs. The process that runs the command must have killed it a little earlier, so
-/// it was stopped if this moment comes. `lost_at` is when the lock was lost, if it was.
+/// command still runs. The process that runs the command kills it a little earlier, unless that
+/// process is stopped. `lost_at` is when the lock was lost, if it was.
 pub(super) fn fallback_kill_time(
     grace: Duration,
     session_timeout: Duration,
