@@ -170,14 +170,26 @@ impl Peer {
         self.step(Input::LinkClosed { link: QUORUM });
     }
 
-    /// Checks that the server stops serving when the connections to all other servers are closed,
-    /// and that its state can still be written to a snapshot.
+    /// Returns whether the other server has sent a newer configuration in which this server is a
+    /// quorum by itself. Apache ZooKeeper adopts such a configuration, too, and then leads alone.
+    fn has_become_a_quorum(&self) -> bool {
+        let peer = self.core.peer.as_ref().expect("the server is a member of an ensemble");
+        let quorums = &peer.state.quorums;
+        let is_reconfigured = !quorums.committed.has_quorums_of(&ensemble());
+        is_reconfigured && quorums.is_quorum(|sid| sid == ME)
+    }
+
+    /// Closes the connections to all other servers. Checks that the server does not serve without a
+    /// quorum, and that its state can still be written to a snapshot.
     fn check(mut self) {
         self.step(Input::LinkClosed { link: ELECTION });
         for _ in 0..8 {
             self.pass(Duration::from_secs(20));
         }
-        assert!(self.halted || !self.core.is_serving(), "the server serves without a quorum");
+
+        if self.core.is_serving() && !self.halted {
+            assert!(self.has_become_a_quorum(), "the server serves without a quorum");
+        }
         check_snapshot(&mut self.core.replica);
     }
 }
