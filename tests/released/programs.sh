@@ -12,7 +12,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
-readonly REVISIONS=(19e53ab 0d719cc9 53683d97 0a5a0450 bd513e01 10b30d1b 9be6f913 9d23ec4e)
+readonly REVISIONS=(19e53ab 0d719cc9 53683d97 0a5a0450 bd513e01 10b30d1b 9be6f913 9d23ec4e 12d8f5fe)
 readonly ROOT=$PWD
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$ROOT/target}
 
@@ -52,6 +52,7 @@ since-bd513e01 = ["since-0a5a0450"]
 since-10b30d1b = ["since-bd513e01"]
 since-9be6f913 = ["since-10b30d1b"]
 since-9d23ec4e = ["since-9be6f913"]
+since-12d8f5fe = ["since-9d23ec4e"]
 
 [dependencies]
 tokio = { version = "1", features = ["full"] }
