@@ -624,3 +624,55 @@ async fn member_in_a_new_session_keeps_the_nodes_of_other_members() {
     let _second = soon(barrier.enter()).await.unwrap();
     let _first = soon(first).await.unwrap();
 }
+
+/// The names of the members decide which of them keeps its node, so the test makes several
+/// attempts.
+#[tokio::test(start_paused = true)]
+async fn leaving_member_keeps_the_ready_node_that_a_latecomer_has_written() {
+    let server = TestingServer::start().await.unwrap();
+    let client = server.connect().await.unwrap();
+    let ready = format!("{DOUBLE}/ready");
+    for _ in 0..16 {
+        let barrier = double(&client, 2);
+        let (early, late) = tokio::try_join!(barrier.enter(), barrier.enter()).unwrap();
+        let mut leaving = spawn(early.leave());
+        assert!(tokio::time::timeout(SHORT_WAIT, &mut leaving).await.is_err());
+
+        let latecomer = soon(double(&client, 2).enter()).await.unwrap();
+        drop(late);
+        soon(leaving).await.unwrap().unwrap();
+        assert!(client.exists(&ready).await.unwrap().is_some());
+
+        soon(latecomer.leave()).await.unwrap();
+        assert!(client.exists(&ready).await.unwrap().is_none());
+    }
+}
+
+/// Each round's `ready` node begins at version 0, so the version does not tell them apart.
+#[tokio::test(start_paused = true)]
+async fn slow_member_deletes_the_ready_node_only_if_it_is_that_of_its_own_round() {
+    for has_next_round in [false, true] {
+        let server = TestingServer::start().await.unwrap();
+        let (client, wire) = connect_wired(&server).await;
+        let other = server.connect().await.unwrap();
+        let ready = format!("{DOUBLE}/ready");
+        // No name is lower, so this member leaves last.
+        let last = format!("{DOUBLE}/00000000-0000-0000-0000-000000000000");
+        other
+            .create_with_parents(&last, "", CreateMode::Ephemeral, Parents::Persistent)
+            .await
+            .unwrap();
+        let mut leaving = spawn(soon(double(&client, 2).enter()).await.unwrap().leave());
+        assert!(tokio::time::timeout(SHORT_WAIT, &mut leaving).await.is_err());
+
+        wire.stall();
+        other.delete(&last, Version::ANY).await.unwrap();
+        if has_next_round {
+            other.delete(&ready, Version::ANY).await.unwrap();
+            other.create(&ready, "", CreateMode::Persistent).await.unwrap();
+        }
+        wire.resume();
+        soon(leaving).await.unwrap().unwrap();
+        assert_eq!(other.exists(&ready).await.unwrap().is_some(), has_next_round);
+    }
+}

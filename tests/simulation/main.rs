@@ -7,6 +7,7 @@ mod cache;
 mod configurations;
 mod cuts;
 mod deadlines;
+mod double_barrier;
 mod exploration;
 mod fleets;
 mod jobs;

@@ -61,6 +61,24 @@ use crate::support::per_session::{PerSession, SessionState};
 /// have entered, since kazoo's members delete the `ready` node when they begin to leave. Create the
 /// barrier's node first, as a persistent one. Otherwise the servers delete it between two rounds,
 /// and a kazoo member passes alone.
+///
+/// # Limits
+/// A member that is restarted, or that exceeds the count, can enter a round that others have
+/// already left. If such a latecomer crashes, `ready` can stay until the end of the next round, and
+/// a Curator member then enters that round early.
+///
+/// If `ready` is deleted while members are inside, they can take a member that waits to enter for
+/// one of their own. Then all wait for each other. So use [`enter_timeout`](Self::enter_timeout)
+/// and [`leave_timeout`](Inside::leave_timeout) in these two cases:
+///
+/// - Some members use Curator, kazoo, or this crate before version 0.1.7. They delete `ready`
+///   whenever they leave.
+/// - There are more members than the count. If one stalls just before it deletes `ready`, and the
+///   next round begins without it, it deletes that round's node.
+///
+/// If an operator deletes the barrier's path, the members inside leave without waiting for each
+/// other. Beside kazoo, that can also happen to a member whose own node was deleted. A member that
+/// waits in `enter` does not notice the deletion, so restart the members.
 #[derive(Debug, Clone)]
 #[doc(alias = "DistributedDoubleBarrier")]
 pub struct DoubleBarrier(PerSession<Entrance>);

@@ -165,6 +165,10 @@ impl Entrance {
         self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub(super) fn ready_path(&self) -> String {
+        znode::path::join(&self.path, READY)
+    }
+
     fn member_paths(&self, members: &[&str]) -> Vec<String> {
         members.iter().map(|name| znode::path::join(&self.path, name)).collect()
     }
@@ -250,7 +254,7 @@ impl Entrance {
 
     /// Returns the metadata of the `ready` node, if it exists, and a watcher for its next change.
     async fn read_ready(&self) -> Result<(Option<Stat>, OneshotWatcher), RecipeError> {
-        let ready = znode::path::join(&self.path, READY);
+        let ready = self.ready_path();
         let read = self.client.retry_idempotent(|| self.client.exists_watched(&ready)).await;
         read.map_err(|error| self.failed(error))
     }
@@ -276,7 +280,7 @@ impl Entrance {
         seen: Option<&Stat>,
     ) -> Result<bool, RecipeError> {
         let client = &self.client;
-        let ready = znode::path::join(&self.path, READY);
+        let ready = self.ready_path();
         let write = match seen {
             Some(stat) => Op::set_data(&ready, "", stat.version),
             None => Op::create(&ready, "", CreateMode::Persistent),

@@ -1,12 +1,17 @@
 //! `Inside`: a member that has entered a double barrier, and how it leaves together with the
 //! others.
+//!
+//! A leaving member tells the members inside from those that wait to enter by the last write of the
+//! `ready` node. Without that node, it would wait for both, while the latter wait for it. So a
+//! member deletes `ready` only after all members that its last write has let in have left.
 
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use znode::{ErrorKind, Version, Zxid};
+use znode::__private::read_after_sync;
+use znode::{ErrorKind, Op, Stat, Version, Zxid};
 
 use super::entrance::{Entrance, READY, members};
 use crate::error::RecipeError;
@@ -124,11 +129,18 @@ impl Inside {
             .retry_idempotent_write(|| client.sync("/"))
             .await
             .map_err(|error| barrier.failed(error))?;
-        let opened_at = barrier.opened_at().await?;
+        let ready = barrier.ready_stat().await?;
         let mut children = barrier.children().await?;
         let listed_at = client.last_zxid();
+
+        // The barrier was deleted, so all members in the list wait for the next round.
+        if ready.is_none() && !children.iter().any(|name| name == self.name()) {
+            self.owned_node.forget();
+            return Ok(());
+        }
+
         // Kazoo's members delete the `ready` node when they begin to leave.
-        let round = Round { opened_at: opened_at.unwrap_or(listed_at), listed_at };
+        let round = Round { opened_at: ready.map_or(listed_at, |stat| stat.mzxid), listed_at };
 
         // Members that are missing from this first list belong to a later round.
         let mut inside: BTreeSet<String> =
@@ -137,19 +149,23 @@ impl Inside {
             let mut remaining = members(&children);
             remaining.retain(|name| inside.contains(*name));
 
-            let awaited =
-                match next_leave_step(&remaining, znode::path::name(self.owned_node.path())) {
-                    LeaveStep::Done => break,
-                    LeaveStep::Last => {
-                        self.owned_node.leave().await.map_err(|error| barrier.failed(error))?;
-                        break;
+            let awaited = match next_leave_step(&remaining, self.name()) {
+                LeaveStep::Done => break,
+                LeaveStep::Last => {
+                    if let Some(ready) = &ready
+                        && self.try_end_round(ready).await
+                    {
+                        return Ok(());
                     }
-                    LeaveStep::After(highest) => highest.to_owned(),
-                    LeaveStep::Before(lowest) => {
-                        self.owned_node.leave().await.map_err(|error| barrier.failed(error))?;
-                        lowest.to_owned()
-                    }
-                };
+                    self.owned_node.leave().await.map_err(|error| barrier.failed(error))?;
+                    break;
+                }
+                LeaveStep::After(highest) => highest.to_owned(),
+                LeaveStep::Before(lowest) => {
+                    self.owned_node.leave().await.map_err(|error| barrier.failed(error))?;
+                    lowest.to_owned()
+                }
+            };
 
             let was_inside = barrier.wait_for_departure(&awaited, &round).await?;
             if !was_inside {
@@ -159,12 +175,37 @@ impl Inside {
         }
         self.is_round_over = true;
 
-        // Deleting this node makes the members that wait for the next round check again.
-        let ready = znode::path::join(&barrier.path, READY);
-        match client.retry_idempotent(|| client.delete(&ready, Version::ANY)).await {
-            Err(error) if error.kind() != ErrorKind::NoNode => Err(barrier.failed(error)),
-            _ => Ok(()),
+        // The last member has usually deleted `ready`, but it may have crashed.
+        if let Some(ready) = &ready
+            && children.iter().any(|name| name == READY)
+        {
+            barrier.delete_ready(ready).await?;
         }
+        Ok(())
+    }
+
+    fn name(&self) -> &str {
+        znode::path::name(self.owned_node.path())
+    }
+
+    /// Deletes the last member's node together with the `ready` node, unless a later member has
+    /// written that. Returns whether this is known to have succeeded.
+    ///
+    /// The version is enough here, because no member of this library deletes `ready` while this
+    /// member's node exists.
+    async fn try_end_round(&mut self, ready: &Stat) -> bool {
+        let deletions = [
+            Op::delete(self.owned_node.path(), Version::ANY),
+            Op::delete(self.barrier.ready_path(), ready.version),
+        ];
+        // After an error, the caller deletes the nodes one by one, and reports what fails then.
+        if self.barrier.client.multi(deletions).await.is_err() {
+            return false;
+        }
+
+        self.owned_node.forget();
+        self.is_round_over = true;
+        true
     }
 
     /// Leaves the barrier, and waits for at most `limit` until the other members have left, too.
@@ -196,12 +237,33 @@ impl Drop for Inside {
 }
 
 impl Entrance {
-    /// Returns the last transaction that has written the `ready` node, if the node exists.
-    async fn opened_at(&self) -> Result<Option<Zxid>, RecipeError> {
-        let ready = znode::path::join(&self.path, READY);
+    /// Returns the metadata of the `ready` node, if the node exists.
+    async fn ready_stat(&self) -> Result<Option<Stat>, RecipeError> {
+        let ready = self.ready_path();
         let read = self.client.retry_idempotent(|| self.client.exists(&ready)).await;
-        let stat = read.map_err(|error| self.failed(error))?;
-        Ok(stat.map(|stat| stat.mzxid))
+        read.map_err(|error| self.failed(error))
+    }
+
+    /// Deletes the `ready` node, unless a member has written or recreated it since it was `seen`.
+    async fn delete_ready(&self, seen: &Stat) -> Result<(), RecipeError> {
+        let client = &self.client;
+        let ready = self.ready_path();
+
+        // The next round's node begins at version 0 again, so each attempt compares the zxid first.
+        let attempt = || async {
+            let current = read_after_sync(client, &ready, || client.exists(&ready)).await?;
+            if current.is_some_and(|stat| stat.mzxid == seen.mzxid) {
+                client.delete(&ready, seen.version).await?;
+            }
+            Ok(())
+        };
+        match client.retry_idempotent(attempt).await {
+            // Another member has deleted or written the node after the read.
+            Err(error) if matches!(error.kind(), ErrorKind::NoNode | ErrorKind::BadVersion) => {
+                Ok(())
+            }
+            result => result.map_err(|error| self.failed(error)),
+        }
     }
 
     /// Waits for the next event of a member's node. Returns `false` if that member is not inside,
