@@ -174,6 +174,7 @@ pub(super) async fn double_barrier(process: &Process) -> Option<()> {
         inside = process.recipe_call(enter) => inside.ok()??,
         () = until_too_few_members(process, size as usize) => return None,
     };
+    let _unfinished = process.run.observed.members_inside.add();
     process.count_use();
 
     if let Some(history) = process.history() {
@@ -215,10 +216,14 @@ pub(super) async fn double_barrier(process: &Process) -> Option<()> {
     Some(())
 }
 
-/// Waits for the final phase, and then until the double barrier has fewer than `size` members.
+/// Waits for the final phase, and then until the double barrier has fewer than `size` members, all
+/// of which wait to enter.
+///
+/// Promise (progress): a member that leaves does not wait for one that waits to enter.
 async fn until_too_few_members(process: &Process, size: usize) {
     process.until_ending().await;
-    while member_count(process).is_none_or(|count| count >= size) {
+    let inside = &process.run.observed.members_inside;
+    while !inside.is_empty() || member_count(process).is_none_or(|count| count >= size) {
         sleep(POLL).await; // virtual: the clock is paused
     }
 }

@@ -4,7 +4,7 @@
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -37,6 +37,15 @@ pub(super) enum Effect {
 /// Records whether a call of `run` has begun its work.
 #[derive(Debug, Default)]
 pub(super) struct WorkRecord(AtomicBool);
+
+/// Counts the tasks of all processes that have not finished something yet. Other tasks wait for
+/// them before they give up or leave, because that could dissolve a deadlock.
+#[derive(Debug, Default)]
+pub(super) struct Unfinished(AtomicUsize);
+
+/// Counts a task as [`Unfinished`], until this is dropped.
+#[derive(Debug)]
+pub(super) struct UnfinishedTask<'a>(&'a Unfinished);
 
 /// Decides for how long a process keeps a long-lived handle, such as a cache or a stream.
 #[derive(Debug)]
@@ -134,6 +143,23 @@ impl WorkRecord {
             let times = usize::from(self.0.load(Ordering::Relaxed));
             Effect::of_failure(error.clone().into().outcome()).check(times, "a call of `run`");
         })
+    }
+}
+
+impl Unfinished {
+    pub(super) fn add(&self) -> UnfinishedTask<'_> {
+        self.0.fetch_add(1, Ordering::Relaxed);
+        UnfinishedTask(self)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.load(Ordering::Relaxed) == 0
+    }
+}
+
+impl Drop for UnfinishedTask<'_> {
+    fn drop(&mut self) {
+        self.0.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

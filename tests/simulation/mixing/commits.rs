@@ -214,7 +214,7 @@ async fn participate(process: &Process) -> Option<()> {
                 return None;
             }
             None if scope.has_lost_session() => return None,
-            None => return Some(()),
+            None => break,
         };
 
         // In a new session, the stream yields the unfinished transactions again.
@@ -227,6 +227,13 @@ async fn participate(process: &Process) -> Option<()> {
         let index = check_ballot(process, &ballot, &finished_before, &mut yielded);
         voting.push(vote(process, index, ballot));
     }
+
+    // In the final phase, the remaining calls are completed, so that one that hangs is noticed.
+    drop(ballots);
+    if process.is_ending() {
+        while voting.next().await.is_some() {}
+    }
+    Some(())
 }
 
 /// Returns the transactions whose decision this process has confirmed.

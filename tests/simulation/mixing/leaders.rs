@@ -128,13 +128,15 @@ pub(super) async fn partitioner(process: &Process) -> Option<()> {
 
     let leaves_at = process.now() + SECOND * (1 << process.random_below(4));
     let mut parts_in_use = FuturesUnordered::new();
+    let unsettled = &process.run.observed.unsettled_shares;
     loop {
         let state = share.state();
-        let leaves = if process.is_ending() {
-            state.is_settled() && state.members.contains(&id)
-        } else {
-            process.now() >= leaves_at
-        };
+        let is_settled = state.is_settled() && state.members.contains(&id);
+        let _unfinished = if is_settled { None } else { Some(unsettled.add()) };
+
+        // A departure wakes all members, so it would hide that one of them is stuck.
+        let leaves =
+            if process.is_ending() { unsettled.is_empty() } else { process.now() >= leaves_at };
         if leaves {
             break;
         }

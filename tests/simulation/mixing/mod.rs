@@ -17,6 +17,7 @@
 //!    committed writes.
 //!
 //! A check that would fail first asks for an [`Exemption`]: a limit that the manual itself states.
+//! A wait that the checker ends by itself is an exemption, too, because that dissolves a deadlock.
 //!
 //! All random numbers come from the seed, so a seed replays its run. An added, removed or reordered
 //! draw changes the runs of all seeds.
@@ -115,14 +116,15 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use tokio::time::sleep;
-use znode_testing::{Fault, World};
+use znode_testing::{Fault, Simulation, World};
 
-use crate::{SECOND, assert_per_seed, seeds};
+use crate::{SECOND, assert_per_seed, seed_count, simulation};
+use calls::Unfinished;
 use exemptions::Exemption;
 use ground_truth::GroundTruth;
 use history::History;
 use holders::Holders;
-use swarm::Swarm;
+use swarm::{Recipe, Swarm};
 
 /// The parent of all nodes. The operator deletes only nodes below it.
 ///
@@ -166,6 +168,10 @@ struct Observations {
     progress: Mutex<progress::Observations>,
     settings: Mutex<settings::Observations>,
     transactions: Mutex<transactions::Observations>,
+    /// The members of the double barrier that are inside or leaving.
+    members_inside: Unfinished,
+    /// The members of the partitioner that do not have exactly their parts.
+    unsettled_shares: Unfinished,
 }
 
 impl Runs {
@@ -320,10 +326,22 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 #[test]
 fn any_mix_of_recipes_and_faults_keeps_the_promises_of_the_manual() {
+    check_seeds(1..=seed_count());
+}
+
+/// Few seeds draw this recipe, and only a few of those reach its deadlocks.
+#[test]
+fn any_mix_with_a_double_barrier_keeps_the_promises_of_the_manual() {
+    let has_barrier = |seed: &u64| Swarm::draw(*seed).recipes.contains(&Recipe::DoubleBarrier);
+    check_seeds((1..).filter(has_barrier).take(seed_count().try_into().unwrap()));
+}
+
+fn check_seeds(seeds: impl Iterator<Item = u64>) {
     let total_uses = Cell::new(0);
     let seeds_by_exemption = RefCell::new(BTreeMap::<Exemption, u64>::new());
 
-    seeds(|simulation| {
+    Simulation::seeds(seeds, |selected| {
+        let simulation = simulation(selected.seed());
         let swarm = Swarm::draw(simulation.seed());
         let _printer = PrintOnFailure(&swarm);
         let simulation = simulation.cluster(swarm.cluster()).faults(swarm.faults.clone());
