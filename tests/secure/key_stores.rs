@@ -6,7 +6,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use znode::{
-    Client, ConnectOptions, ErrorKind, KeyStore, TlsConnector, TlsError, TlsFault, TlsOptions,
+    Client, ConnectConfig, ConnectOptions, ErrorKind, KeyStore, TlsConnector, TlsError, TlsFault,
+    TlsOptions,
 };
 use znode_testing::{ClientAuth, InstanceSpec, ServerTls, TestingServer};
 use znode_tests::support::Capture;
@@ -246,4 +247,46 @@ async fn concurrent_connections_all_use_a_changed_trust_store() {
     for result in soon(futures::future::join_all(connects)).await {
         assert_eq!(result.unwrap_err().kind(), ErrorKind::Tls(TlsFault::UnknownIssuer));
     }
+}
+
+/// A file in PEM format needs no password, so a store that needs one shows which the client uses.
+#[tokio::test]
+async fn password_files_of_the_settings_are_read_again_with_their_stores() {
+    let authority = Authority::new("ca");
+    let identity = authority.issue("zk", &["localhost"], Validity::Now);
+    let clients = [authority.pem.as_bytes(), &read("billing.pem")].concat();
+    let tls =
+        ServerTls::new(identity.pem, identity.key).client_certificates(ClientAuth::Need, clients);
+    let server = TestingServer::start_with(InstanceSpec::new().tls(tls)).await.unwrap();
+    let to = format!("tls://localhost:{}", server.secure_address().unwrap().port());
+
+    let files = Files::new();
+    let first = authority.issue("first", &[], Validity::Now);
+    let first = first.key + &first.pem;
+    let password = files.put("password", "previous");
+    let config = ConnectConfig::from_vars([
+        ("ZNODE_CONNECT", PathBuf::from(&to)),
+        ("ZNODE_TLS_ROOTS", files.put("roots", &authority.pem)),
+        ("ZNODE_TLS_ROOTS_PASSWORD_FILE", password.clone()),
+        ("ZNODE_TLS_CERTIFICATE", files.put("keys", &first)),
+        ("ZNODE_TLS_PASSWORD_FILE", password.clone()),
+    ]);
+    let options = config.unwrap().options().fail_fast(true);
+    let subject = async || known_as(&soon(options.clone().connect(&to)).await.unwrap()).await;
+    assert_eq!(subject().await, "CN=first");
+
+    files.put("keys", read("keytool.jks"));
+    files.put("password", format!("\u{feff}\r\n{PASSWORD}\r\n \r\n"));
+    assert!(subject().await.contains("billing"));
+
+    // Without the file, the last password stays, and the stores can still change.
+    fs::remove_file(password).unwrap();
+    files.put("keys", &first);
+    assert_eq!(subject().await, "CN=first");
+    files.put("keys", read("keytool.jks"));
+    assert!(subject().await.contains("billing"));
+
+    files.put("roots", read("trust.jks"));
+    let error = soon(options.clone().connect(&to)).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Tls(TlsFault::UnknownIssuer));
 }

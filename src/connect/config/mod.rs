@@ -12,6 +12,8 @@
 mod deserialize;
 mod secret_files;
 mod security;
+#[cfg(feature = "__tls")]
+mod store_password;
 pub mod values;
 mod variables;
 
@@ -146,7 +148,8 @@ impl ConnectConfig {
     /// [`for_service`](ConnectOptions::for_service).
     ///
     /// Each call reads the files with secrets. If that fails, connecting with these options fails
-    /// with `InvalidConfig`.
+    /// with `InvalidConfig`. The password file of a key store or trust store is also read again
+    /// before each connection, unless it is a pipe. If that fails, the last password stays.
     pub fn options(&self) -> ConnectOptions {
         let values = &self.values;
         let mut options = ConnectOptions::new().create_chroot(values.is_on(CREATE_CHROOT));

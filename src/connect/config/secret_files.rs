@@ -18,17 +18,26 @@ const LEN_MAX: usize = 64 << 10;
 /// the secret in its place.
 pub(super) fn read_all(values: &ConfigValues, directory: &Path) -> Result<ConfigValues, String> {
     let mut all = values.clone();
-    for &(setting, kind) in SETTINGS {
-        let Some(path) = values.file_of(setting) else { continue };
-        let name = values.name(setting);
-
-        let bytes = File::open(directory.join(path))
-            .and_then(|file| read_at_most(file, LEN_MAX))
-            .map_err(|error| read_error(&name, path, directory, &error))?;
-        let lines = secret_lines(&bytes, kind).map_err(|reason| format!("{name}: {reason}"))?;
-        all.set((setting, kind), &lines)?;
+    for &setting in SETTINGS {
+        read_one(&mut all, setting, directory)?;
     }
     Ok(all)
+}
+
+/// Sets a secret to the content of its file, if `values` name one. Errors are as in [`read_all`].
+pub(super) fn read_one(
+    values: &mut ConfigValues,
+    (setting, kind): (&'static str, Kind),
+    directory: &Path,
+) -> Result<(), String> {
+    let Some(path) = values.file_of(setting) else { return Ok(()) };
+    let name = values.name(setting);
+
+    let bytes = File::open(directory.join(path))
+        .and_then(|file| read_at_most(file, LEN_MAX))
+        .map_err(|error| read_error(&name, path, directory, &error))?;
+    let lines = secret_lines(&bytes, kind).map_err(|reason| format!("{name}: {reason}"))?;
+    values.set((setting, kind), &lines)
 }
 
 /// Describes why the file of the setting `name` cannot be read, without showing its path.

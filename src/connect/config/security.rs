@@ -112,14 +112,15 @@ fn missing_feature(need: &str, feature: &str) -> String {
 
 #[cfg(feature = "__tls")]
 fn tls_options(values: &ConfigValues, directory: &Path) -> crate::io::tls::TlsOptions {
+    use super::store_password::with_password;
     use super::values::{TLS_COMMON_NAME, TLS_SERVER_NAME};
     use crate::io::tls::{KeyStore, TlsOptions};
 
     let mut tls = TlsOptions::new();
 
     if let Some(path) = values.text(TLS_ROOTS) {
-        let password = values.password(TLS_ROOTS_PASSWORD).cloned().unwrap_or_default();
-        tls = tls.trust_store(KeyStore::file(directory.join(path)).password(password));
+        let store = KeyStore::file(directory.join(path));
+        tls = tls.trust_store(with_password(store, values, TLS_ROOTS_PASSWORD, directory));
     }
     #[cfg(any(feature = "tls-system-roots", feature = "tls-installed-provider"))]
     if !values.contains(TLS_ROOTS) {
@@ -127,12 +128,11 @@ fn tls_options(values: &ConfigValues, directory: &Path) -> crate::io::tls::TlsOp
     }
 
     if let Some(path) = values.text(TLS_CERTIFICATE) {
-        let password = values.password(TLS_PASSWORD).cloned().unwrap_or_default();
-        let mut key_store = KeyStore::file(directory.join(path)).password(password);
+        let mut key_store = KeyStore::file(directory.join(path));
         if let Some(key_path) = values.text(TLS_KEY) {
             key_store = key_store.key_file(directory.join(key_path));
         }
-        tls = tls.key_store(key_store);
+        tls = tls.key_store(with_password(key_store, values, TLS_PASSWORD, directory));
     }
 
     if let Some(name) = values.text(TLS_SERVER_NAME) {

@@ -1,7 +1,9 @@
 //! The certificates and keys that the user has configured, in a file or in memory.
 
 use std::fmt;
+use std::panic::RefUnwindSafe;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use rustls::RootCertStore;
 use rustls::crypto::CryptoProvider;
@@ -45,7 +47,15 @@ pub struct KeyStore {
     certificates: Source,
     /// Where the private key is, if it is not in the same place as the certificates.
     key: Option<Source>,
-    password: Source,
+    password: Password,
+}
+
+#[derive(Clone)]
+enum Password {
+    Memory(Secret),
+    File(PathBuf),
+    /// Returns the current password from a file that has its own format.
+    Reader(Arc<dyn Fn() -> Secret + Send + Sync + RefUnwindSafe>),
 }
 
 #[derive(Clone)]
@@ -84,12 +94,12 @@ impl KeyStore {
     }
 
     fn new(certificates: Source) -> Self {
-        Self { certificates, key: None, password: Source::Memory(Secret::default()) }
+        Self { certificates, key: None, password: Password::Memory(Secret::default()) }
     }
 
     /// Sets the password of the store and of its private key.
     pub fn password(mut self, password: impl Into<Secret>) -> Self {
-        self.password = Source::Memory(password.into());
+        self.password = Password::Memory(password.into());
         self
     }
 
@@ -103,7 +113,7 @@ impl KeyStore {
     /// # let _ = tls;
     /// ```
     pub fn password_file(mut self, path: impl Into<PathBuf>) -> Self {
-        self.password = Source::File(path.into());
+        self.password = Password::File(path.into());
         self
     }
 
@@ -120,6 +130,15 @@ impl KeyStore {
         self
     }
 
+    /// Sets a function that returns the password whenever the store is read. It may block.
+    pub(crate) fn password_reader(
+        mut self,
+        read: impl Fn() -> Secret + Send + Sync + RefUnwindSafe + 'static,
+    ) -> Self {
+        self.password = Password::Reader(Arc::new(read));
+        self
+    }
+
     pub(super) fn key_bytes(mut self, key: Secret) -> Self {
         self.key = Some(Source::Memory(key));
         self
@@ -127,8 +146,9 @@ impl KeyStore {
 
     /// Returns whether the content of the store can change, because a part of it is in a file.
     pub(super) fn has_files(&self) -> bool {
-        let sources = [Some(&self.certificates), self.key.as_ref(), Some(&self.password)];
-        sources.into_iter().flatten().any(Source::is_file)
+        self.certificates.is_file()
+            || self.key.as_ref().is_some_and(Source::is_file)
+            || !matches!(self.password, Password::Memory(_))
     }
 
     /// Returns where the content of the store comes from, for messages.
@@ -147,17 +167,7 @@ impl KeyStore {
     pub(super) fn read(&self) -> Result<Content, TlsError> {
         let certificates = self.certificates.read()?;
         let key = self.key.as_ref().map(Source::read).transpose()?;
-
-        let mut password = self.password.read()?;
-        if self.password.is_file() {
-            // Editors add a byte order mark and line breaks, which are no part of the password.
-            let text = password.expose();
-            let text = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text);
-            let last = text.iter().rposition(|byte| !matches!(byte, b'\r' | b'\n'));
-            let len = last.map_or(0, |last| last + 1);
-            password = Secret::new(&text[..len]);
-        }
-
+        let password = self.password.read()?;
         Ok(Content { certificates, key, password })
     }
 
@@ -224,6 +234,25 @@ fn unusable(
 ) -> TlsError {
     let explanation = format!("{location}: {error}");
     TlsError::new(TlsFault::InvalidOptions).with_explanation(explanation).caused_by(error)
+}
+
+impl Password {
+    fn read(&self) -> Result<Secret, TlsError> {
+        match self {
+            Self::Memory(password) => Ok(password.clone()),
+            Self::Reader(read) => Ok(read()),
+            Self::File(path) => {
+                let content = Source::File(path.clone()).read()?;
+
+                // Editors add a byte order mark and line breaks, which are no part of the password.
+                let text = content.expose();
+                let text = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text);
+                let last = text.iter().rposition(|byte| !matches!(byte, b'\r' | b'\n'));
+                let len = last.map_or(0, |last| last + 1);
+                Ok(Secret::new(&text[..len]))
+            }
+        }
+    }
 }
 
 impl Source {
