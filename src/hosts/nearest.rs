@@ -1,7 +1,6 @@
 //! Chooses some servers before all others, such as those in the client's own zone, while they can
 //! be reached.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::provider::{Attempt, HostProvider};
@@ -26,7 +25,7 @@ use crate::types::random::Random;
 #[doc(alias("zone_aware", "locality"))]
 pub struct NearestFirst {
     /// The servers that are near. The list of servers may lack some of them.
-    near: BTreeSet<HostPort>,
+    near: Vec<HostPort>,
     /// The list of servers: first the near ones, shuffled, then the far ones, shuffled.
     order: Vec<HostPort>,
     near_count: usize,
@@ -43,14 +42,15 @@ pub struct NearestFirst {
 }
 
 impl NearestFirst {
-    /// Creates a provider for the servers in `hosts`. The servers that are also in `near` are tried
-    /// first. `seed` determines the order of the near servers, and that of the others.
+    /// Creates a provider for the servers in `hosts`. Those whose host and port are also in `near`
+    /// are tried first, whatever their scheme is. `seed` determines the order of the near servers,
+    /// and that of the others.
     ///
     /// # Panics
     /// If `hosts` is empty.
     pub fn new(hosts: Vec<HostPort>, near: Vec<HostPort>, seed: u64) -> Self {
         let mut provider = Self {
-            near: near.into_iter().collect(),
+            near,
             order: Vec::new(),
             near_count: 0,
             next: 0,
@@ -68,7 +68,7 @@ impl NearestFirst {
         assert!(!hosts.is_empty(), "the list of servers must not be empty");
 
         let (mut near, mut far): (Vec<_>, Vec<_>) =
-            hosts.into_iter().partition(|host| self.near.contains(host));
+            hosts.into_iter().partition(|host| self.is_near(host));
         self.random.shuffle(&mut near);
         self.random.shuffle(&mut far);
 
@@ -76,6 +76,12 @@ impl NearestFirst {
         self.order = near;
         self.order.append(&mut far);
         self.next = 0;
+    }
+
+    /// Returns whether a server is near. One that was resolved matches by its name or its address.
+    fn is_near(&self, server: &HostPort) -> bool {
+        let names = [server.configured_name(), server.host()];
+        self.near.iter().any(|near| near.port() == server.port() && names.contains(&near.host()))
     }
 }
 

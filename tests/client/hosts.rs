@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use znode::{
-    Attempt, Client, ConnectOptions, CreateMode, ErrorKind, HostPort, HostProvider, State, Version,
+    Attempt, Client, ConnectOptions, CreateMode, ErrorKind, HostPort, HostProvider, NearestFirst,
+    Scheme, State, Version,
 };
 
 use crate::diagnosis::answering;
@@ -205,4 +206,21 @@ async fn the_method_follow_config_ignores_a_configuration_without_servers() {
         assert_eq!(routes.tried(), ["a"]);
     }
     drop(follower);
+}
+
+#[test]
+fn near_server_is_recognized_by_its_name_and_port() {
+    let near = HostPort::new("near", 2281);
+    let resolved = near.at("127.0.0.1:2281".parse().unwrap());
+    let sibling = near.at("127.0.0.2:2281".parse().unwrap());
+    for (preferred, listed, far) in [
+        (&near, near.clone().with_scheme(Scheme::Tls), HostPort::new("far", 2281)),
+        (&near, resolved.clone(), HostPort::new("near", 2282)),
+        (&resolved, resolved.clone(), sibling),
+    ] {
+        let mut hosts =
+            NearestFirst::new(vec![far.clone(), listed.clone()], vec![preferred.clone()], 1);
+        hosts.confirmed(&far);
+        assert_eq!(hosts.better(), Some(listed));
+    }
 }
