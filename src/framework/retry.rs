@@ -13,6 +13,9 @@ use crate::error::whole_call::may_have_changed;
 use crate::error::{Error, ErrorKind, Outcome};
 use crate::types::backoff::jittered;
 
+/// The shortest first delay, which is the resolution of tokio's timers. Zero would never grow.
+const DELAY_MIN: Duration = Duration::from_millis(1);
+
 /// A retry policy: the number of attempts of an operation, and the exponential backoff between
 /// them.
 ///
@@ -44,8 +47,9 @@ pub struct RetryPolicy {
 
 impl RetryPolicy {
     /// Creates a policy with a backoff whose delay grows from `pause_min` to `pause_max`, and
-    /// without a limit on attempts.
+    /// without a limit on attempts. The first delay is at least 1 ms, unless `pause_max` is less.
     pub fn exponential(pause_min: Duration, pause_max: Duration) -> Self {
+        let pause_min = pause_min.max(DELAY_MIN.min(pause_max));
         Self { pause_min, pause_max, attempts_max: None, elapsed_max: None, at_once: 0 }
     }
 

@@ -64,6 +64,10 @@ const ATTEMPT_MIN: Duration = Duration::from_millis(20);
 /// not why a server refuses it.
 const ATTEMPT_DIVISOR: u32 = 20;
 
+/// The longest session timeout by which the attempts to open a session are timed. With a much
+/// longer one, a single attempt at a frozen server would use up the default connect timeout.
+const NEW_SESSION_TIMEOUT_MAX: Duration = Duration::from_secs(120);
+
 /// The timeout of an urgent session's first attempt, and what each timeout adds to it.
 const URGENT_FIRST: Duration = Duration::from_secs(2);
 const URGENT_STEP: Duration = Duration::from_secs(1);
@@ -236,11 +240,16 @@ impl Pacer {
 
     /// Begins an attempt, and returns by when a server must have accepted the connection.
     pub(super) fn begin_attempt(&mut self, now: Moment, limits: AttemptLimits) -> Moment {
+        let mut session_timeout = limits.session_timeout;
+        if !limits.has_session {
+            session_timeout = session_timeout.min(NEW_SESSION_TIMEOUT_MAX);
+        }
+
         // Each server gets its share of the session timeout. But half of the remaining time is kept
         // for another attempt, which behind a load balancer may reach another server.
         let servers = u32::try_from(limits.servers).unwrap_or(u32::MAX).max(1);
-        let share = limits.session_timeout / servers;
-        let affordable = (limits.time_left / 2).max(limits.session_timeout / ATTEMPT_DIVISOR);
+        let share = session_timeout / servers;
+        let affordable = (limits.time_left / 2).max(session_timeout / ATTEMPT_DIVISOR);
         let mut timeout = share.min(affordable).max(ATTEMPT_MIN);
 
         // A frozen server must not use up the deadline of a strict guard. With TLS, that needs a

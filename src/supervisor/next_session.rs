@@ -8,6 +8,10 @@ use crate::client::Client;
 use crate::connect::options::ConnectOptions;
 use crate::hosts::connect_string::{ConnectString, HostPort};
 
+/// The shortest connect timeout. The first session of `Supervisor::start` has no timeout, so an
+/// application would not notice that its own is too short until that session has ended.
+const CONNECT_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+
 /// The options, identities and servers with which a supervisor opens its next session.
 #[derive(Debug)]
 pub(super) struct NextSession {
@@ -22,7 +26,13 @@ pub(super) struct NextSession {
 }
 
 impl NextSession {
-    pub(super) fn new(options: ConnectOptions, configured: ConnectString) -> Self {
+    pub(super) fn new(mut options: ConnectOptions, configured: ConnectString) -> Self {
+        options.connect_timeout = match options.connect_timeout {
+            // The application means "no limit", so it gets the default.
+            Duration::ZERO => ConnectOptions::new().connect_timeout,
+            timeout => timeout.max(CONNECT_TIMEOUT_MIN),
+        };
+
         let identities = Identities::new(options.auth.clone());
         Self { options, identities, configured, known: None, failures: 0 }
     }

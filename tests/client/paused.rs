@@ -399,3 +399,23 @@ async fn a_retry_without_a_pause_does_not_begin_after_the_time_limit() {
     let error = policy.run_if(&client, |_| true, slow_read).await.unwrap_err();
     assert_eq!((error.kind(), calls.get()), (ErrorKind::NoNode, 2));
 }
+
+#[tokio::test(start_paused = true)]
+async fn backoff_from_almost_zero_grows_to_its_maximum() {
+    let server = start().await;
+    let (client, _) = connect(&server, HALF_MINUTE).await;
+    let second = Duration::from_secs(1);
+    for (min, max) in [
+        (Duration::ZERO, second),
+        (Duration::from_nanos(1), second),
+        (Duration::ZERO, Duration::ZERO),
+    ] {
+        let mut retries = RetryPolicy::exponential(min, max).retries();
+        for _ in 0..20 {
+            retries.pause(&client, ()).await.unwrap();
+        }
+        let began_at = now();
+        retries.pause(&client, ()).await.unwrap();
+        assert!((max / 2..=max).contains(&(now() - began_at)), "from {min:?} to {max:?}");
+    }
+}

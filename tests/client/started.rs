@@ -245,3 +245,18 @@ async fn first_stream_of_events_reports_a_session_that_is_already_open() {
     assert!(matches!(first, Some(SupervisorEvent::SessionOpened { generation: 0, .. })));
     assert!(is_pending(&mut supervisor.events().next()));
 }
+
+#[tokio::test(start_paused = true)]
+async fn supervisor_opens_a_second_session_however_short_its_connect_timeout_is() {
+    for (timeout_ms, latency_ms) in [(0, 2_000), (1, 50)] {
+        let server = TestingServer::start().await.unwrap();
+        server.delay_replies(Duration::from_millis(latency_ms));
+        let options = ConnectOptions::new().connect_timeout(Duration::from_millis(timeout_ms));
+        let options = options.connector(server.connector());
+        let supervisor = Supervisor::start(options, &server.connect_string()).unwrap();
+        soon(supervisor.client().exists("/")).await.unwrap();
+
+        assert!(server.expire(supervisor.client().session_id()).await);
+        assert!(soon(supervisor.next_session(0)).await.is_some());
+    }
+}

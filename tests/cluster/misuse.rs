@@ -6,8 +6,9 @@ use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
 use futures::FutureExt;
+use znode::Client;
 use znode::proto::SessionId;
-use znode_testing::{ClusterSpec, InstanceSpec, Role, TestingCluster};
+use znode_testing::{ClusterSpec, InstanceSpec, Role, TestingCluster, TestingServer};
 
 use super::soon;
 
@@ -114,4 +115,30 @@ async fn removal_and_specification_of_a_server_that_does_not_exist_are_refused()
         assert_eq!(error.kind(), io::ErrorKind::InvalidInput);
         assert_contains(&error.to_string(), &["there is no server 4: there are 1 to 3"]);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn longest_reply_delay_keeps_the_connection_open() {
+    let server = TestingServer::start().await.unwrap();
+    let client = server.connect().await.unwrap();
+    server.delay_replies(Duration::MAX);
+    assert_nothing_arrives(&client).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn slowest_link_keeps_the_connection_open() {
+    let cluster = TestingCluster::start(3).await.unwrap();
+    let leader = cluster.leader().await;
+    let follower = leader % 3 + 1;
+    let client = cluster.server(follower).connect().await.unwrap();
+    cluster.slow_link(leader, follower, Duration::MAX);
+    assert_nothing_arrives(&client).await;
+}
+
+async fn assert_nothing_arrives(client: &Client) {
+    let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
+    let tasks_before = tasks();
+    let reply = tokio::time::timeout(Duration::from_millis(100), client.sync("/")).await;
+    assert!(reply.is_err(), "{reply:?}");
+    assert_eq!(tasks(), tasks_before, "a task has panicked");
 }

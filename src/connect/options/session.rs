@@ -22,7 +22,8 @@ impl ConnectOptions {
 
     /// Sets the timeout for [`connect`](Self::connect). The default is 10 seconds. If no server has
     /// confirmed the session by then, `connect` fails. The timeout is for all servers and attempts
-    /// together.
+    /// together. For its later sessions, a [`Supervisor`](crate::Supervisor) allows at least one
+    /// second, and uses the default instead of zero.
     ///
     /// While the network drops all packets, attempts are at most 5 s apart. A longer connect
     /// timeout can raise that, because it also gives each TCP handshake more time.

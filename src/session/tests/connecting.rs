@@ -78,6 +78,18 @@ fn silent_server_does_not_use_up_the_connect_timeout() {
     assert_eq!(pair.log(), ["state Connected"]);
 }
 
+#[test]
+fn silent_server_does_not_use_up_the_connect_timeout_of_a_very_long_session() {
+    let session_timeout = Duration::from_secs(300);
+    let connect_timeout = Duration::from_secs(10);
+    let mut pair =
+        Pair::new(Config { hosts: ring(1..4), session_timeout, connect_timeout, ..config() });
+    let first = pair.session.host().clone();
+    pair.step(Input::Connected);
+    pair.wait(Duration::from_secs(7));
+    assert_ne!(*pair.session.host(), first);
+}
+
 /// The servers close each new connection before the handshake.
 #[test]
 fn backoff_limits_the_number_of_reconnects() {

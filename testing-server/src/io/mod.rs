@@ -57,7 +57,7 @@ pub(crate) mod peers;
 mod protocols;
 #[cfg(feature = "simulation")]
 pub(crate) mod recorder;
-mod reply_delay;
+pub(crate) mod reply_delay;
 pub(crate) mod reserved_ports;
 pub(crate) mod socket_options;
 pub(crate) mod text_files;

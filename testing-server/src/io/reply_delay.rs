@@ -7,6 +7,10 @@ use std::time::Duration;
 
 use tokio::time::{Instant, Sleep, sleep_until};
 
+/// The longest delay of a reply or a link. No test lasts that long, and `Duration::MAX` would
+/// overflow the clock.
+pub(crate) const DELAY_MAX: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
+
 /// Delayed data, in order.
 #[derive(Debug, Default)]
 pub(super) struct ReplyDelay {

@@ -10,6 +10,7 @@ use crate::TestingServer;
 use crate::core::input::Input;
 use crate::core::lost_replies::LostReplyRule;
 use crate::io::engine::Engine;
+use crate::io::reply_delay::DELAY_MAX;
 
 /// Selects a reply that the server loses after it has executed the request. The client then cannot
 /// know whether its write was executed.
@@ -105,7 +106,7 @@ impl TestingServer {
     /// Delays all replies and events to clients by this duration; zero removes the delay. Messages
     /// that are already delayed stay delayed, and the order of messages is kept.
     pub fn delay_replies(&self, by: Duration) {
-        self.shared().lock().delay_replies(by);
+        self.shared().lock().delay_replies(by.min(DELAY_MAX));
     }
 
     /// Sets whether the server refuses new connections. If `refuse` is true, the server closes each

@@ -16,6 +16,7 @@ use crate::core::input::LinkKind;
 use crate::ensemble::quorum::Sid;
 #[cfg(feature = "simulation")]
 use crate::io::recorder::{RecordedEnd, Recorder};
+use crate::io::reply_delay::DELAY_MAX;
 
 /// The number of bytes that a pipe buffers. The writer then has to wait.
 const PIPE_LEN: usize = 256 * 1024;
@@ -143,7 +144,7 @@ impl Switchboard {
 
     /// Delays all data from one server to another.
     pub(crate) fn slow(&self, from: Sid, to: Sid, latency: Duration) {
-        self.lock().valve(from, to).lock().latency = latency;
+        self.lock().valve(from, to).lock().latency = latency.min(DELAY_MAX);
     }
 
     /// Delays some of the data between the servers from 1 to `count`, as on a healthy network.

@@ -21,6 +21,7 @@ use tokio::time::sleep;
 use znode::{ConnectString, HostPort, Scheme};
 
 use crate::io::owned_task::OwnedTask;
+use crate::io::reply_delay::DELAY_MAX;
 use crate::io::socket_options::{ListeningSocket, SocketOptions};
 use rules::{Rules, Triggers};
 
@@ -96,7 +97,7 @@ impl FaultProxy {
     /// Delays all data by this duration in each direction. The delays of several messages do not
     /// add up: messages sent in quick succession arrive in quick succession.
     pub fn latency(&self, latency: Duration) {
-        self.rules.send_modify(|rules| rules.latency = latency);
+        self.rules.send_modify(|rules| rules.latency = latency.min(DELAY_MAX));
     }
 
     /// Limits the number of bytes per second in each direction of each connection. The bytes flow

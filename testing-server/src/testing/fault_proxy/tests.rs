@@ -125,3 +125,14 @@ async fn time<T, E: std::fmt::Debug>(request: impl IntoFuture<Output = Result<T,
     request.await.unwrap();
     start.elapsed()
 }
+
+/// A task that panics closes its connection, so the read would end instead of waiting.
+#[tokio::test]
+async fn nothing_arrives_with_the_longest_latency() {
+    let (_server, proxy, _client) = connect().await;
+    proxy.latency(Duration::MAX);
+    let mut stream = TcpStream::connect(proxy.connect_string()).await.unwrap();
+    stream.write_all(b"srvr").await.unwrap();
+    let read = tokio::time::timeout(Duration::from_millis(100), stream.read_u8()).await;
+    assert!(read.is_err(), "{read:?}");
+}
