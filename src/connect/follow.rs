@@ -15,7 +15,7 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::framework::retry::{Retries, RetryPolicy};
 use crate::hosts::client_addresses;
-use crate::hosts::connect_string::{ConnectString, HostPort, Scheme};
+use crate::hosts::connect_string::{HostPort, InvalidConnectString, Scheme, parse_later_list};
 use crate::io::probe;
 use crate::io::staggered::first_success;
 use crate::io::task::{AbortOnDrop, Runtime};
@@ -78,6 +78,10 @@ impl Client {
     /// # }
     /// ```
     ///
+    /// If the client's connect string has only `tls://` servers, a list that names no scheme means
+    /// `tls://`, too. So give it the servers' secure ports. To leave TLS on purpose, write
+    /// `tcp://`.
+    ///
     /// The client does not look up SRV records, as Java's does for `dns-srv://`. To follow them,
     /// look them up with a resolver of your choice, connect to their servers, and run this loop.
     /// With a [`Supervisor`], call the method on its current [`client`](Supervisor::client)
@@ -118,9 +122,14 @@ impl Client {
     /// chroot in `hosts` is ignored, and is not an error.
     #[doc(alias = "updateServerList")]
     pub fn update_hosts(&self, hosts: &str) -> Result<(), Error> {
-        let list: ConnectString = hosts.parse().map_err(Error::invalid_connect_string)?;
-        self.replace_hosts(list.hosts().to_vec());
+        let hosts = self.parse_hosts(hosts).map_err(Error::invalid_connect_string)?;
+        self.replace_hosts(hosts);
         Ok(())
+    }
+
+    fn parse_hosts(&self, text: &str) -> Result<Vec<HostPort>, InvalidConnectString> {
+        let list = parse_later_list(text, self.shared().inherited_scheme)?;
+        Ok(list.hosts().to_vec())
     }
 
     fn replace_hosts(&self, hosts: Vec<HostPort>) {
@@ -137,7 +146,7 @@ impl Client {
     /// Without this method, the client looks up the name of a server only when it is about to
     /// connect to this server. With this method, each address counts as a separate server. So when
     /// addresses are added or removed, some clients move to another server, as
-    /// [`update_hosts`](Self::update_hosts) describes.
+    /// [`update_hosts`](Self::update_hosts) describes. Its rule for TLS applies to `names`, too.
     ///
     /// The updates end with the session. Later sessions of a [`Supervisor`] use `names` as their
     /// list, and look up a name each time they connect to it.
@@ -155,15 +164,15 @@ impl Client {
     /// # Errors
     /// `InvalidConnectString`. A chroot in `names` is ignored.
     pub fn follow_dns(&self, names: &str, period: Duration) -> Result<HostListUpdater, Error> {
-        let names: ConnectString = names.parse().map_err(Error::invalid_connect_string)?;
+        let names = self.parse_hosts(names).map_err(Error::invalid_connect_string)?;
         let client = self.clone();
         Ok(spawn_updater(self, async move {
             let look_up = |name| resolve(client.clone(), name);
             // The next session of a supervisor gets the names: nothing would update its addresses.
-            let replace = |list| client.shared().update_hosts(list, names.hosts().to_vec());
+            let replace = |list| client.shared().update_hosts(list, names.clone());
             tokio::select! {
                 () = client.shared().ended() => {}
-                () = follow_names(client.runtime(), names.hosts(), period, look_up, replace) => {}
+                () = follow_names(client.runtime(), &names, period, look_up, replace) => {}
             }
         }))
     }
@@ -171,7 +180,8 @@ impl Client {
     /// Keeps the client's list of servers equal to the list in the file `path`, which contains a
     /// connect string. The client reads the file every `period`, and replaces its list when the
     /// file contains other servers. If the file is missing or holds no valid connect string, the
-    /// list does not change. A chroot in the connect string is ignored.
+    /// list does not change. A chroot in the connect string is ignored. A list without a scheme
+    /// keeps TLS, as with [`update_hosts`](Self::update_hosts).
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
@@ -190,7 +200,7 @@ impl Client {
             let mut is_failing = false;
 
             while !client.state().is_terminal() {
-                match read_hosts_file(client.runtime(), path.clone()).await {
+                match read_hosts_file(&client, path.clone()).await {
                     Ok(hosts) => {
                         is_failing = false;
                         if hosts != current_hosts {
@@ -530,10 +540,9 @@ fn server_list(names: &[HostPort], known: &[Vec<HostPort>]) -> Vec<HostPort> {
     servers
 }
 
-async fn read_hosts_file(runtime: &Runtime, path: PathBuf) -> io::Result<Vec<HostPort>> {
-    let text = runtime.read_files(move || crate::limited_file::read_text(&path)).await??;
-    let list: ConnectString = text.trim().parse().map_err(io::Error::other)?;
-    Ok(list.hosts().to_vec())
+async fn read_hosts_file(client: &Client, path: PathBuf) -> io::Result<Vec<HostPort>> {
+    let text = client.runtime().read_files(move || crate::limited_file::read_text(&path)).await??;
+    client.parse_hosts(text.trim()).map_err(io::Error::other)
 }
 
 #[cfg(test)]

@@ -146,6 +146,9 @@ impl fmt::Display for HostPort {
 /// So if only the first server has the scheme `tls://`, the connections to the others are
 /// encrypted, too.
 ///
+/// `Display` omits a leading `tcp://`. That matters if you pass its text to
+/// [`update_hosts`](crate::Client::update_hosts), where a list without a scheme can mean TLS.
+///
 /// ```
 /// let ensemble: znode::ConnectString = "zk1,zk2:2182,[::1]:2183/billing".parse()?;
 /// assert_eq!(ensemble.hosts().len(), 3);
@@ -302,6 +305,30 @@ impl fmt::Display for ConnectString {
         }
         Ok(())
     }
+}
+
+/// Parses a list of servers that takes the place of an earlier one. If the text names no scheme at
+/// all, its servers get `inherited`, so that a forgotten `tls://` does not turn TLS off.
+///
+/// # Errors
+/// What is wrong with the text.
+pub fn parse_later_list(
+    text: &str,
+    inherited: Scheme,
+) -> Result<ConnectString, InvalidConnectString> {
+    let mut list: ConnectString = text.parse()?;
+    if !names_scheme(text) {
+        for host in &mut list.hosts {
+            host.scheme = inherited;
+        }
+    }
+    Ok(list)
+}
+
+/// Returns whether a valid connect string names the scheme of any server. Its chroot cannot contain
+/// two slashes in a row.
+pub(crate) fn names_scheme(text: &str) -> bool {
+    text.contains("://")
 }
 
 /// Returns the end of the message about an unknown scheme. Java's client has `dns-srv` since

@@ -51,6 +51,8 @@ pub(crate) struct Shared {
     pub(crate) submissions: Submissions,
     pub(super) connector: Arc<dyn Connector>,
     scheme: Scheme,
+    /// The scheme of a list of servers that the application gives without one.
+    pub(crate) inherited_scheme: Scheme,
     inner: Mutex<Inner>,
     /// The clock that measures the session's [`Moment`]s.
     pub(super) clock: Clock,
@@ -127,6 +129,7 @@ impl Shared {
             submissions: Submissions::default(),
             connector,
             scheme,
+            inherited_scheme: scheme,
             inner: Mutex::new(Inner {
                 established: Established { session_id, password: Secret::default(), timeout },
                 server: None,
@@ -188,7 +191,7 @@ impl Shared {
         self.connector.connect_to(host, addresses)
     }
 
-    /// Returns the scheme for servers of which only the address is known.
+    /// Returns the scheme whose addresses the client takes from the ensemble's configuration.
     pub(crate) fn scheme(&self) -> Scheme {
         self.scheme
     }

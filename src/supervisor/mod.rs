@@ -157,7 +157,7 @@ impl Supervisor {
     /// In a tokio runtime without time or IO, unless the client has its own thread.
     pub async fn connect(mut options: ConnectOptions, connect_string: &str) -> Result<Self, Error> {
         options.purpose = Purpose::Supervised;
-        let ensemble = connect_string.parse().map_err(Error::invalid_connect_string)?;
+        let ensemble = options.adopt_connect_string(connect_string)?;
         let client = options.connect_to(&ensemble).await?;
 
         let (supervisor, task) = Self::new(&client, options, ensemble);

@@ -76,7 +76,7 @@ impl Supervisor {
     /// In a tokio runtime without time or IO, unless the client has its own thread.
     pub fn start(mut options: ConnectOptions, connect_string: &str) -> Result<Self, Error> {
         options.purpose = Purpose::Supervised;
-        let ensemble = connect_string.parse().map_err(Error::invalid_connect_string)?;
+        let ensemble = options.adopt_connect_string(connect_string)?;
         let mut starting = options.start_in_background(&ensemble)?;
 
         let (supervisor, task) = Self::new(&starting.client, options, ensemble);

@@ -16,6 +16,7 @@
 //! | `reload` | certificates that are replaced while the server runs |
 //! | `sasl` | authentication by SASL, without sending the password |
 //! | `secrets`, `traced` | secrets in logs and errors; requests in logs and metrics |
+//! | `server_lists` | which lists of servers mean TLS, and which plain text |
 //! | `server_names` | the name that a client sends in its handshake |
 //! | `signatures` | peers that have a trusted certificate, but not its key |
 //! | `silent_peers` | what a server logs about clients and other servers that do not answer |
@@ -40,6 +41,7 @@ mod readme;
 mod reload;
 mod sasl;
 mod secrets;
+mod server_lists;
 mod server_names;
 mod signatures;
 mod silent_peers;

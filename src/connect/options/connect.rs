@@ -72,8 +72,26 @@ impl ConnectOptions {
     /// # Panics
     /// In a tokio runtime without time or IO, unless the client has its own thread.
     pub async fn connect(mut self, connect_string: &str) -> Result<Client, Error> {
-        let ensemble = connect_string.parse().map_err(Error::invalid_connect_string)?;
+        let ensemble = self.adopt_connect_string(connect_string)?;
         self.connect_to(&ensemble).await
+    }
+
+    /// Parses the application's connect string, and remembers which scheme later lists inherit from
+    /// it. A supervisor's later sessions cannot derive that from their own list of servers.
+    pub(crate) fn adopt_connect_string(&mut self, text: &str) -> Result<ConnectString, Error> {
+        let ensemble: ConnectString = text.parse().map_err(Error::invalid_connect_string)?;
+        let has_only_tls = ensemble.hosts().iter().all(|host| host.scheme() == Scheme::Tls);
+        self.inherited_scheme = if has_only_tls { Scheme::Tls } else { Scheme::Tcp };
+
+        #[cfg(feature = "__tls")]
+        if self.tls.is_some() && !crate::hosts::connect_string::names_scheme(text) {
+            tracing::warn!(
+                servers = %ensemble,
+                "TLS options are set, but the client connects in plain text; write tls:// before \
+                 the servers, or tcp:// if you do not want TLS"
+            );
+        }
+        Ok(ensemble)
     }
 
     /// Does what [`connect`](Self::connect) does, with a connect string that was parsed before.
@@ -264,6 +282,7 @@ impl ConnectOptions {
         let session_timeout = self.session_timeout.unwrap_or(SESSION_TIMEOUT);
 
         let mut shared = Shared::new(connector, scheme, resumed_id, session_timeout, !seed);
+        shared.inherited_scheme = self.inherited_scheme;
         shared.contender_name = self.contender_name();
         shared.slow_request = self.slow_request;
         shared.request_len_max = self.limits.request_len_max;

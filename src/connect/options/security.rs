@@ -45,6 +45,9 @@ impl ConnectOptions {
     /// servers. With a custom [`connector`](Self::connector), TLS uses the connections that this
     /// connector establishes.
     ///
+    /// If the connect string names no scheme, the client connects in plain text, and logs a
+    /// warning.
+    ///
     /// [`TlsOptions`] supports every kind of certificate that ZooKeeper's servers use.
     ///
     /// Requires the `tls` or `tls-installed-provider` feature.
