@@ -539,7 +539,10 @@ impl<R> Session<R> {
             return reply;
         }
 
-        if PERSISTENT.contains(&kind) && self.can_skip_refusal(&path) {
+        // The path's other watchers may be about to be dropped, too. By the time of a real refusal,
+        // the session knows whether it can remove all watches there.
+        let is_last_watch = !self.watches.is_watched(&path);
+        if PERSISTENT.contains(&kind) && is_last_watch && self.can_skip_refusal(&path) {
             return self.remove_without_type(&path, kind, reply, out);
         }
         self.queue_removal(&path, kind, reply);

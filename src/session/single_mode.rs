@@ -102,6 +102,12 @@ impl<R> Session<R> {
     pub(super) fn restore_mode(&mut self, path: &str, out: &mut Outbox<R>) {
         let Some(mode) = self.needed_mode(path) else { return };
 
+        // A request in flight may set the recursive mode, which this one would replace. The refusal
+        // of a check arrives after that request's reply, and leads here again.
+        if mode == Persistent && self.watches.awaits_recursive_watch(path) {
+            return self.check_mode(path, out);
+        }
+
         let mut request = SetWatches2Request {
             relative_zxid: self.last_zxid,
             data: vec![],

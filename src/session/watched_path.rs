@@ -120,6 +120,11 @@ impl WatchedPath {
         self.expected != [0; SLOTS]
     }
 
+    /// Returns whether a request that will set a recursive watch has no reply yet.
+    pub(super) fn awaits_recursive_watch(&self) -> bool {
+        self.expected[Slot::PersistentRecursive as usize] > 0
+    }
+
     /// Returns whether the path has watchers with this kind of watch.
     pub(super) fn has(&self, kind: WatchKind) -> bool {
         self.groups.iter().any(|group| group.kind == kind)

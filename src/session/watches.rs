@@ -200,6 +200,11 @@ impl Watches {
         self.paths.get(path).is_some_and(WatchedPath::awaits_reply)
     }
 
+    /// Returns whether such a request will set a recursive watch.
+    pub(super) fn awaits_recursive_watch(&self, path: &str) -> bool {
+        self.paths.get(path).is_some_and(WatchedPath::awaits_recursive_watch)
+    }
+
     /// Returns the one-shot watches to remove at the server, because the persistent watch that has
     /// postponed their removal no longer exists.
     pub(super) fn take_postponed(&mut self, path: &str) -> Vec<Removal> {

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::proto::WatcherType;
-use crate::proto::requests::WatchesRequest;
+use crate::proto::requests::{SetWatches2Request, WatchesRequest};
 
 #[test]
 fn watches_are_restored_before_queued_requests_are_sent() {
@@ -329,8 +329,47 @@ fn remembered_refusal_keeps_the_other_watches_of_a_path() {
     assert_eq!(pair.requests(), [(6, OpCode::SetWatches2)]);
 
     pair.step(Input::Unwatch(WatcherId(1), Some("left")));
-    assert_eq!(pair.requests(), [(7, OpCode::SetWatches2)]);
+    pair.reply_to_oldest(ErrorCode::Ok);
+    pair.reply_to_oldest(ErrorCode::MarshallingError);
+    assert_eq!(pair.requests(), [(7, OpCode::RemoveWatches), (8, OpCode::SetWatches2)]);
     assert_eq!(pair.log().last().unwrap(), "left Ok");
+}
+
+#[test]
+fn remembered_refusal_leaves_no_watch_behind_watchers_that_are_dropped_together() {
+    let mut pair = Pair::after_refused_removal();
+    for (watcher, want) in [(1, Want::PersistentRecursive), (2, Want::Children)] {
+        pair.watch(watcher, "/a", want, "r");
+        pair.reply_to_oldest(ErrorCode::Ok);
+    }
+    pair.step(Input::Unwatch(WatcherId(1), None));
+    assert_eq!(pair.last_removed_type(), WatcherType::PersistentRecursive.code());
+    pair.step(Input::Unwatch(WatcherId(2), None));
+
+    // The session has set the child watch again, before the removal.
+    pair.reply_to_oldest(ErrorCode::Ok);
+    pair.reply_to_oldest(ErrorCode::MarshallingError);
+    assert_eq!(pair.last_removed_type(), WatcherType::Any.code());
+}
+
+/// The server keeps the mode that was set last.
+#[test]
+fn restored_mode_does_not_replace_a_recursive_watch_in_flight() {
+    let mut pair = Pair::connected();
+    for (watcher, want) in [(1, Want::Persistent), (2, Want::PersistentRecursive)] {
+        pair.watch(watcher, "/a", want, "r");
+        pair.reply_to_oldest(ErrorCode::Ok);
+    }
+    pair.step(Input::Unwatch(WatcherId(2), None));
+    pair.watch(3, "/a", Want::PersistentRecursive, "r");
+    pair.requests();
+
+    pair.reply_to_oldest(ErrorCode::MarshallingError);
+    assert_eq!(pair.requests(), [(5, OpCode::CheckWatches)]);
+    pair.reply_to_oldest(ErrorCode::Ok);
+    pair.reply_to_oldest(ErrorCode::MarshallingError);
+    let restored: SetWatches2Request<'_> = Decoder::new(&pair.inbox[0][8..]).read().unwrap();
+    assert_eq!(restored.persistent_recursive, ["/a"]);
 }
 
 #[test]
