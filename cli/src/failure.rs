@@ -45,7 +45,11 @@ Exit codes:
 
 /// What errors of the client and the recipes advise their callers to do in Rust, and what users of
 /// the command can do instead.
-const ADVICE: [(&str, &str); 11] = [
+const ADVICE: [(&str, &str); 12] = [
+    (
+        "Acl::creator_all needs an identity, as does any entry with the scheme `auth`",
+        "an entry with the scheme `auth` needs an identity",
+    ),
     ("create it; a chroot", "connect without this chroot, and create it as a node; a chroot"),
     ("pass credentials to ConnectOptions::auth", "`znode --help` explains how to set credentials"),
     ("set ConnectOptions::tls (crate feature `tls`)", "start another shell for these servers"),

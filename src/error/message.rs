@@ -111,9 +111,9 @@ impl Error {
                 _ => "the server refuses the arguments as invalid; its log may say why",
             }),
             (ErrorKind::InvalidAcl, Outcome::Rejected) => Some(
-                "the server refuses the ACL; Acl::creator_all needs an identity, as does any entry \
-                 with the scheme `auth`, so check that this client has authenticated; otherwise \
-                 check the ACL's schemes and ids",
+                "the server refuses the ACL; check its schemes and ids; Acl::creator_all needs an \
+                 identity, as does any entry with the scheme `auth`, so the client must \
+                 authenticate before it uses one",
             ),
             (ErrorKind::ConnectionLoss, Outcome::NotSent) => {
                 Some("not sent: the connection was lost")

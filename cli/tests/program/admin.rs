@@ -63,6 +63,14 @@ async fn recursive_change_of_lists_skips_nodes_that_are_deleted_meanwhile() {
 }
 
 #[tokio::test]
+async fn error_about_a_mistyped_scheme_begins_with_that_cause() {
+    let fixture = Fixture::start().await;
+    let ran = fixture.run(&["acl", "set", "/", "wrold:anyone:r"]).await;
+    ran.failed(2, "refuses the ACL; check its schemes and ids");
+    assert!(!ran.errors.contains("Acl::"), "{ran:?}");
+}
+
+#[tokio::test]
 async fn error_about_an_acl_entry_contains_no_password() {
     let fixture = Fixture::start().await;
     let entry = "digest:bob:pass-word:rx";

@@ -1,8 +1,10 @@
 //! Before the checks of a test, exploration removes the containers in which data would be lost.
 
+use std::time::Duration;
+
 use znode::CreateMode::{Container, Ephemeral, Persistent};
 use znode::{Client, Parents, Version};
-use znode_recipes::Mutex;
+use znode_recipes::{Mutex, RecipeError, TwoPhaseCommit, Vote};
 use znode_testing::{Simulation, World};
 
 use super::Checked;
@@ -78,4 +80,32 @@ fn run_without_data_in_a_container_takes_no_longer() {
         assert_eq!(world.elapsed(), before);
         Ok(())
     });
+}
+
+/// Leaves the node of a finished transaction to the servers.
+async fn commit(servers: String) -> Result<(), RecipeError> {
+    let client = Client::connect(&servers).await?;
+    let commits = TwoPhaseCommit::new(&client, "/commits").with_retention(Duration::ZERO);
+    let proposal = commits.propose("order", ["stock"], "tea").await?;
+    let ballot = commits.ballots("stock").recv().await.unwrap()?;
+    ballot.vote(Vote::Yes).await?.decision().await?.applied().await?;
+    client.close().await?;
+    drop(proposal);
+    Ok(())
+}
+
+#[test]
+fn report_does_not_blame_the_node_of_a_two_phase_commit() {
+    let explored = Simulation::new(1).run_limit(0).try_explore(async |world| -> Checked {
+        let client = world.connect().await?;
+        world.program(commit).await.unwrap()?;
+        assert_eq!(client.get_children("/commits").await?, ["order"]);
+        world.after_faults().await;
+        Err("an unrelated failure".into())
+    });
+    let report = explored.unwrap_err().to_string();
+    assert!(
+        report.contains("an unrelated failure") && !report.contains("separate trees"),
+        "{report}"
+    );
 }

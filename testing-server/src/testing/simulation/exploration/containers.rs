@@ -16,6 +16,16 @@ use crate::testing::simulation::operator;
 /// repaired by now, so this is many round trips.
 const SETTLING: Duration = Duration::from_millis(100);
 
+/// How the node of a `TwoPhaseCommit` transaction begins. That recipe wants the servers to remove
+/// the node, so a report must not call that a mistake.
+const TWO_PHASE_COMMIT: &[u8] = b"znode-transaction-";
+
+#[derive(PartialEq, Eq)]
+struct Container {
+    path: String,
+    is_commit: bool,
+}
+
 impl Explorer {
     /// Removes each container with written data that has had a child, and has only removable
     /// containers below it. Records them for the report.
@@ -31,19 +41,22 @@ impl Explorer {
         }
         sleep(SETTLING).await;
 
-        let paths = written_containers(cluster, is_used_container);
-        if paths.is_empty() {
+        let containers = written_containers(cluster, is_used_container);
+        if containers.is_empty() {
             return;
         }
-        for path in &paths {
-            operator::delete(cluster, path);
+        for container in &containers {
+            operator::delete(cluster, &container.path);
         }
         sleep(SETTLING).await;
 
         // The leader has refused to delete a container that was just getting a child.
         let kept = written_containers(cluster, |_| true);
-        let removed = paths.into_iter().filter(|path| !kept.contains(path));
-        self.lock().lost_containers.extend(removed);
+        for container in containers {
+            if !container.is_commit && !kept.contains(&container) {
+                self.lock().lost_containers.insert(container.path);
+            }
+        }
     }
 }
 
@@ -58,20 +71,22 @@ pub(super) fn is_used_container(node: &DataNode) -> bool {
 fn written_containers(
     cluster: &TestingCluster,
     is_removable: fn(&DataNode) -> bool,
-) -> Vec<String> {
+) -> Vec<Container> {
     let Some(leader) = cluster.current_leader() else { return Vec::new() };
     let engine = cluster.server(leader).shared().lock();
     let tree = &engine.core.replica.tree;
 
-    let mut paths = Vec::new();
+    let mut containers = Vec::new();
     for node in tree.reapable_nodes().map(|id| tree.at(id)) {
         // A client that creates a container with data knows that the data ends with it.
         let is_written = node.version != 0 && node.image.data_len() > 0;
+        let is_commit = node.image.data().is_some_and(|data| data.starts_with(TWO_PHASE_COMMIT));
         if is_used_container(node) && is_written && all_below(tree, node, is_removable) {
-            paths.push(String::from_utf8_lossy(node.image.path()).into_owned());
+            let path = String::from_utf8_lossy(node.image.path()).into_owned();
+            containers.push(Container { path, is_commit });
         }
     }
-    paths
+    containers
 }
 
 fn all_below(tree: &Tree, node: &DataNode, condition: fn(&DataNode) -> bool) -> bool {
