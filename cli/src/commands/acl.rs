@@ -6,6 +6,7 @@ use futures::{Stream, StreamExt as _};
 use serde_json::json;
 use znode::{Client, Error, ErrorKind, Stat, Version};
 
+use super::catch_up;
 use crate::failure::Failure;
 use crate::output::Output;
 use crate::transfer::if_exists;
@@ -94,6 +95,7 @@ async fn set_and_report(
     entries: &[znode::Acl],
     out: &mut Output,
 ) -> Result<(), Failure> {
+    catch_up(client, path).await?;
     let mut changes = pin!(set_all(client, path, entries, Version::ANY));
     let mut last_failure = None;
     while let Some(changed) = changes.next().await {

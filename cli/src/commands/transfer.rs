@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use serde_json::json;
 use znode::Client;
 
+use super::catch_up;
 use crate::ensembles::{EnsembleArgs, Settings};
 use crate::failure::{Failure, exit_code, report};
 use crate::lines::LINE_LEN_MAX;
@@ -155,6 +156,7 @@ impl Import {
     }
 
     async fn restore(&self, mut job: Job<'_>) -> Result<Tally, Failure> {
+        catch_up(job.client, job.root).await?;
         job.marks = job.add_identity().await?;
         let request_len_max = job.check().await?;
         let policy =

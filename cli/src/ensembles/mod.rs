@@ -1,9 +1,11 @@
 //! Which ensemble a command works on, and the credentials for it.
 //!
 //! All settings come from one place: either from the environment, or from one section of the file
-//! of ensembles. So no credentials are sent to an ensemble that they do not belong to.
+//! of ensembles. So a section's credentials go only to its own servers. Those of the environment
+//! also go to the servers of `--connect`.
 
 mod file;
+pub(crate) mod second_address;
 
 use std::env;
 use std::fs::File;
@@ -17,6 +19,7 @@ use znode::limited_file::read_at_most;
 use znode::{Client, ConnectConfig, ConnectOptions, ConnectString, Secret};
 
 use self::file::{decode, section};
+use self::second_address::{keep_tls, servers_of_environment, warn_of_plain_credentials};
 use crate::failure::{Failure, report};
 use crate::values::duration;
 
@@ -110,7 +113,12 @@ impl Settings {
         args: &EnsembleArgs,
         mut file: Option<Secret>,
     ) -> Result<Self, Failure> {
+        let is_first_process = file.is_none();
         let config = Self::find_config(args, &mut file)?;
+        if is_first_process && args.connect.is_some() {
+            warn_of_plain_credentials(&config);
+        }
+
         let connect_timeout = args.connect_timeout.or(config.values().duration(CONNECT_TIMEOUT));
         Ok(Self { args: args.clone(), config, options: OnceLock::new(), file, connect_timeout })
     }
@@ -125,7 +133,7 @@ impl Settings {
 
         let mut values = ConfigValues::from_vars(env::vars_os()).map_err(Failure::usage)?;
         if let Some(connect) = &args.connect {
-            values.set_connect(connect);
+            values.set_connect(&keep_tls(connect, servers_of_environment().as_ref()));
         }
 
         // Beside ZNODE_CONNECT, credentials belong to that ensemble, even if another one is named.

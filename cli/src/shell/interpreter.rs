@@ -15,6 +15,7 @@ use super::text::one_line;
 use super::usage::{self, COMMANDS};
 use super::watching::{Notice, Watching};
 use super::words;
+use crate::ensembles::second_address::keep_tls;
 
 /// The maximum number of events that are written between two lines, so that a busy ensemble cannot
 /// keep the shell from its next line.
@@ -30,8 +31,12 @@ pub(super) struct Target {
 impl Target {
     /// Returns whether all servers of another ensemble are servers of this one, too.
     fn includes(&self, other: &ConnectString) -> bool {
-        let own = self.connect_string.parse::<ConnectString>();
-        own.is_ok_and(|own| other.hosts().iter().all(|host| own.hosts().contains(host)))
+        let own = self.servers();
+        own.is_some_and(|own| other.hosts().iter().all(|host| own.hosts().contains(host)))
+    }
+
+    fn servers(&self) -> Option<ConnectString> {
+        self.connect_string.parse().ok()
     }
 }
 
@@ -192,12 +197,14 @@ impl Interpreter {
     async fn connect(&mut self, arguments: &Arguments) -> Result<Answer, CommandError> {
         let target = match (arguments.find(0), &self.target) {
             (Some(named), _) => {
+                let known = self.first.as_ref().and_then(Target::servers);
+                let named = keep_tls(named, known.as_ref());
                 let parsed = named.parse::<ConnectString>();
                 let parsed = parsed.map_err(|invalid| arguments.problem(invalid.to_string()))?;
                 // The options include credentials, which only the first ensemble may get.
                 let first = self.first.as_ref().filter(|first| first.includes(&parsed));
                 let options = first.map(|first| first.options.clone()).unwrap_or_default();
-                Target { connect_string: named.to_owned(), options }
+                Target { connect_string: named, options }
             }
             (None, Some(known)) => known.clone(),
             (None, None) => {

@@ -15,6 +15,7 @@ mod fixture;
 mod holders;
 #[cfg(target_os = "linux")]
 mod interrupted;
+mod lagging;
 #[cfg(target_os = "linux")]
 mod lock;
 #[cfg(target_os = "linux")]
@@ -29,5 +30,6 @@ mod shell;
 mod shell_commands;
 #[cfg(target_os = "linux")]
 mod terminal;
+mod tls;
 mod transfer;
 mod usage;

@@ -7,6 +7,7 @@ use serde_json::json;
 use znode::{Acl, Client};
 
 use crate::commands::acl::set_all;
+use crate::commands::catch_up;
 use crate::shell::answer::Answer;
 use crate::shell::arguments::Arguments;
 use crate::shell::error::CommandError;
@@ -47,6 +48,7 @@ pub(super) async fn set_acl(
         return Ok(Answer::done().with(arguments.has("s").then_some(&stat)));
     }
 
+    catch_up(client, path).await?;
     let mut changes = pin!(set_all(client, path, &acl, version));
     let mut first_error = None;
     while let Some(changed) = changes.next().await {

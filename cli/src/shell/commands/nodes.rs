@@ -6,6 +6,7 @@ use serde_json::json;
 use znode::{Client, CreateMode, ErrorKind, Op, Version};
 
 use super::access::parse_acl;
+use crate::commands::catch_up;
 use crate::shell::answer::Answer;
 use crate::shell::arguments::Arguments;
 use crate::shell::error::CommandError;
@@ -69,6 +70,7 @@ pub(super) async fn delete_all(
 /// number of nodes. If a reply is lost, or if other clients change the tree in the meantime, the
 /// client chooses the transactions for the rest of the tree.
 async fn delete_in_batches(client: &Client, path: &str, nodes: usize) -> Result<(), znode::Error> {
+    catch_up(client, path).await?;
     let mut paths = Vec::new();
     let mut walk = client.walk(path);
     while let Some(node) = walk.recv().await {

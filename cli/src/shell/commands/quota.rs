@@ -3,6 +3,7 @@
 use serde_json::json;
 use znode::{Client, Quota, Usage};
 
+use crate::commands::catch_up;
 use crate::shell::answer::Answer;
 use crate::shell::arguments::Arguments;
 use crate::shell::error::CommandError;
@@ -50,6 +51,7 @@ pub(super) async fn set(client: &Client, arguments: &Arguments) -> Result<Answer
         return Err(arguments.problem(problem.to_owned()));
     }
 
+    catch_up(client, path).await?;
     let current = client.quota(path).await?.map(|(quota, _)| quota).unwrap_or_default();
     let quota = Quota {
         count: count.or(current.count),
@@ -69,6 +71,7 @@ pub(super) async fn set(client: &Client, arguments: &Arguments) -> Result<Answer
 /// Removes the limits that the options name. Without options, removes the whole quota.
 pub(super) async fn delete(client: &Client, arguments: &Arguments) -> Result<Answer, CommandError> {
     let path = arguments.path()?;
+    catch_up(client, path).await?;
     let Some((mut quota, _)) = client.quota(path).await? else {
         let text = format!("Quota does not exist for {}", one_line(path));
         return Ok(Answer::text(text, "none"));

@@ -1,0 +1,77 @@
+//! A second address, given to a command that is set up for TLS.
+
+use std::fs;
+
+use tempfile::NamedTempFile;
+use tokio::process::Command;
+use znode_testing::{InstanceSpec, ServerTls, TestingServer};
+use znode_tests::support::pki::{Authority, Validity};
+
+use crate::fixture::{program, run};
+
+/// A server whose secure port accepts only TLS.
+struct Secured {
+    server: TestingServer,
+    /// The secure port, without a scheme.
+    address: String,
+    roots: NamedTempFile,
+}
+
+impl Secured {
+    async fn start() -> Self {
+        let authority = Authority::new("ca");
+        let identity = authority.issue("zk", &["localhost"], Validity::Now);
+        let spec = InstanceSpec::new().tls(ServerTls::new(identity.pem, identity.key));
+        let server = TestingServer::start_with(spec).await.unwrap();
+        let address = format!("localhost:{}", server.secure_address().unwrap().port());
+        let roots = NamedTempFile::new().unwrap();
+        fs::write(&roots, authority.pem).unwrap();
+        Self { server, address, roots }
+    }
+
+    fn program(&self, arguments: &[&str]) -> Command {
+        let mut command = program(arguments);
+        command.env("ZNODE_CONNECT", format!("tls://{}", self.address));
+        command.env("ZNODE_AUTH", "digest:bob:secret").env("SSL_CERT_FILE", self.roots.path());
+        command
+    }
+}
+
+#[tokio::test]
+async fn connect_option_keeps_tls_for_a_server_of_the_environment() {
+    let secured = Secured::start().await;
+    let below = format!("{}/zookeeper", secured.address);
+    let listed = run(secured.program(&["--connect", &below, "ls", "/"]), b"").await;
+    assert!(listed.text().contains("quota"));
+}
+
+#[tokio::test]
+async fn shell_keeps_tls_and_its_credentials_for_one_of_its_servers() {
+    let secured = Secured::start().await;
+    for (address, is_own) in [(&secured.address, true), (&secured.server.connect_string(), false)] {
+        let script = format!("connect {address}\nwhoami\n");
+        let ran = run(secured.program(&["shell"]), script.as_bytes()).await;
+        assert_eq!(ran.text().contains("bob"), is_own, "{ran:?}");
+    }
+}
+
+#[tokio::test]
+async fn connect_option_warns_once_if_it_sends_credentials_without_tls() {
+    let secured = Secured::start().await;
+    let plain = secured.server.connect_string();
+    let mut commands = vec![vec!["--connect", &plain, "ls", "/"]];
+    if cfg!(unix) {
+        commands.push(vec!["--connect", &plain, "lock", "/lock", "--", "true"]);
+    }
+
+    for arguments in commands {
+        let ran = run(secured.program(&arguments), b"").await;
+        assert_eq!((ran.code, ran.errors.matches("in plain text").count()), (0, 1), "{ran:?}");
+
+        for variable in ["ZNODE_AUTH", "ZNODE_CONNECT"] {
+            let mut command = secured.program(&arguments);
+            command.env_remove(variable);
+            assert_eq!(run(command, b"").await.errors, "");
+        }
+    }
+}
