@@ -156,7 +156,7 @@ impl HotStandby {
     /// Returns the job at `path`. An invalid path is reported by the first request.
     pub fn new(client: &Client, path: impl Into<String>) -> Self {
         let path: Arc<str> = path.into().into();
-        let selector = LeaderSelector::new(client, format!("{path}/{INSTANCES}"));
+        let selector = LeaderSelector::new(client, instances_path(&path));
         Self { selector, path }
     }
 
@@ -174,7 +174,7 @@ impl HotStandby {
     /// ```
     pub fn supervised(supervisor: &Supervisor, path: impl Into<String>) -> Self {
         let path: Arc<str> = path.into().into();
-        let selector = LeaderSelector::supervised(supervisor, format!("{path}/{INSTANCES}"));
+        let selector = LeaderSelector::supervised(supervisor, instances_path(&path));
         Self { selector, path }
     }
 
@@ -367,4 +367,10 @@ async fn try_lock_without_parents(queue: &LockQueue) -> Result<Option<Guard>, Lo
 
 fn is_no_node(error: &LockError) -> bool {
     error.client_error().is_some_and(|error| error.kind() == ErrorKind::NoNode)
+}
+
+/// Returns the path of a job's election. Unlike `path::join`, it keeps an invalid path invalid.
+fn instances_path(job: &str) -> String {
+    let parent = if job == "/" { "" } else { job };
+    format!("{parent}/{INSTANCES}")
 }

@@ -394,3 +394,15 @@ async fn futures_of_hot_and_cold_standbys_can_be_dropped_at_every_await() {
     }
     panic!("the operation never completes");
 }
+
+#[tokio::test]
+async fn job_can_be_at_the_root() {
+    let fixture = Fixture::start().await;
+    let client = fixture.connect().await;
+    for path in ["", "/"] {
+        let standby = HotStandby::new(&client, path);
+        let saving = standby.run(async |shift| ControlFlow::Break(shift.save(path).await));
+        soon(saving).await.unwrap().unwrap();
+        assert_eq!(soon(client.get_data("/checkpoint")).await.unwrap().0, path);
+    }
+}
