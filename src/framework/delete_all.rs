@@ -84,6 +84,7 @@ impl Client {
     async fn delete_in_rounds(&self, path: &str, may_have_deleted: &mut bool) -> Result<(), Error> {
         let mut round = 1;
         let mut has_existed = false;
+        let mut is_synced = false;
         let mut limit = BatchLimit { nodes_max: BATCH_NODES_MAX, connection_losses: 0 };
         let mut retries = transient_policy().at_once(1).retries();
 
@@ -109,6 +110,11 @@ impl Client {
                 }
                 // The node was deleted by another client, or by a request whose reply was lost.
                 Err(error) if error.kind() == ErrorKind::NoNode && has_existed => return Ok(()),
+                // A server that lags behind may not show the node yet.
+                Err(error) if error.kind() == ErrorKind::NoNode && !is_synced => {
+                    self.retry_idempotent(|| self.sync(path)).await?;
+                    is_synced = true;
+                }
                 // Another client has created children since the listing.
                 Err(error) if error.kind() == ErrorKind::NotEmpty && round < ROUNDS_MAX => {
                     round += 1;

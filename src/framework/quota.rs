@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use super::after_sync::read_after_sync;
 use super::parents::Parents;
 use super::retry_idempotent::{is_connection_loss, race_policy};
 use crate::client::Client;
@@ -109,7 +110,9 @@ impl Client {
                            because servers store all quotas there";
             return Err(Error::bad_arguments(NAME, message.to_owned()).with_path(Some(path)));
         }
-        if self.retry_idempotent(|| self.exists(path)).await?.is_none() {
+
+        // A server that lags behind may lack the node, or a nested quota.
+        if read_after_sync(self, path, || self.exists(path)).await?.is_none() {
             return Err(Error::rejected(NAME, ErrorCode::NoNode).with_path(Some(path)));
         }
 

@@ -189,6 +189,10 @@ impl Client {
     /// existed at the same time, even if `body` writes nothing. But while `body` is running, it can
     /// see a mixture of old and new data.
     ///
+    /// If `body` reads one node and writes nothing, the client checks that node after a
+    /// [`sync`](Self::sync) instead, because its server may lag behind. A read-only server refuses
+    /// the `sync`, so the data can be stale there.
+    ///
     /// Since `body` may be called several times, it can borrow the variables of the function around
     /// it, but neither change nor consume them. If it changes or consumes a variable, the compiler
     /// says that the closure "does not implement `FnMut`". Write `async |tx|` without `move`, and
@@ -206,8 +210,8 @@ impl Client {
     /// during these reads, or if it cannot read the parent.
     ///
     /// # Errors
-    /// - an error that `body` has returned. For errors of another type, use
-    ///   [`try_transact`](Self::try_transact);
+    /// - an error that `body` has returned, without a check of its reads. For errors that depend on
+    ///   the data, or have another type, use [`try_transact`](Self::try_transact);
     /// - `Conflict` if in each of 50 attempts other clients have changed what was read. The
     ///   attempts back off exponentially, with delays of up to a second. [`path`](Error::path) is
     ///   the node of the final conflict;
@@ -343,6 +347,7 @@ impl Client {
     {
         let policy = RetryPolicy::exponential(BACKOFF_MIN, BACKOFF_MAX);
         let mut conflicts = policy.attempts_max(CONFLICTS_MAX).at_once(1).retries();
+        let mut is_synced = false;
 
         loop {
             let shared_attempt = Arc::default();
@@ -359,15 +364,38 @@ impl Client {
                 attempt.discard_writes();
             }
 
-            // After an error the commit only checks. That is idempotent, so it needs no proof.
-            let witnesses = if result.is_ok() { witnesses } else { None };
-            match self.commit(attempt, witnesses).await? {
-                None => return result,
-                Some(conflict) => conflicts.pause(self, conflict).await?,
-            }
+            if attempt.needs_no_commit() {
+                // A read after a sync needs no check. So a node that changes all the time cannot
+                // make this transaction fail.
+                if is_synced || !self.has_stale_read(&attempt).await? {
+                    return result;
+                }
+            } else {
+                // After an error the commit only checks. That is idempotent, so it needs no proof.
+                let witnesses = if result.is_ok() { witnesses } else { None };
+                match self.commit(attempt, witnesses).await? {
+                    None => return result,
+                    Some(conflict) => conflicts.pause(self, conflict).await?,
+                }
 
-            // Without the sync, a server that lags behind would show the same data again.
-            self.retry_idempotent(|| self.sync("/")).await?;
+                // Without the sync, a server that lags behind would show the same data again.
+                self.retry_idempotent(|| self.sync("/")).await?;
+            }
+            is_synced = true;
+        }
+    }
+
+    /// Returns whether the only node that an attempt has read is in another state after a `sync`.
+    async fn has_stale_read(&self, attempt: &Attempt) -> Result<bool, Error> {
+        let Some((path, state_when_read)) = attempt.requested_reads().next() else {
+            return Ok(false);
+        };
+
+        match read_after_sync(self, path, || self.exists(path)).await {
+            Ok(stat) => Ok(stat.as_ref().map(NodeState::from) != state_when_read),
+            // The application has allowed read-only servers, and so accepts their stale data.
+            Err(error) if error.kind() == ErrorKind::NotReadOnly => Ok(false),
+            Err(error) => Err(error),
         }
     }
 
@@ -384,9 +412,6 @@ impl Client {
         let stats = join_all(lookups).await;
         for (path, stat) in unread.iter().zip(stats) {
             attempt.record_stat(path, stat?.as_ref());
-        }
-        if attempt.needs_no_commit() {
-            return Ok(None);
         }
 
         self.warn_of_missing_witness(&attempt);

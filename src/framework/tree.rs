@@ -75,6 +75,9 @@ impl Client {
     /// (`/zookeeper`). The result is not a snapshot of a single point in time. It does not show
     /// whether a node is a container or has a time to live, and it contains no ACLs.
     ///
+    /// Like any read, it can miss recent writes of other clients if its server lags behind. Call
+    /// [`sync`](Self::sync) first if you need them.
+    ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
     /// let tree = client.export("/app").await?;
@@ -194,7 +197,8 @@ impl Client {
     }
 
     /// Copies a node and everything below it to the path `to`. No node may exist at `to`, but its
-    /// parent must exist. This calls [`export`](Self::export), then [`import`](Self::import).
+    /// parent must exist. This calls [`sync`](Self::sync), [`export`](Self::export) and
+    /// [`import`](Self::import), so the copy has the writes that were confirmed before the call.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
@@ -209,6 +213,11 @@ impl Client {
     /// # Cancel safety
     /// The same as that of [`import`](Self::import).
     pub async fn copy_all(&self, from: &str, to: &str) -> Result<(), Error> {
+        for path in [from, to] {
+            path::validate(path).map_err(|invalid| Error::invalid_path("copy_all", invalid))?;
+        }
+
+        self.retry_idempotent(|| self.sync(from)).await?;
         let tree = self.export(from).await?;
         self.import(to, &tree).await
     }

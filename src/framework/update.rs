@@ -64,22 +64,34 @@ impl Client {
         path: &str,
         mut change: impl FnMut(&Bytes) -> Result<D, Error>,
     ) -> Result<Stat, Error> {
-        let (mut data, mut stat) = self.retry_idempotent(|| self.get_data(path)).await?;
+        let mut read = self.retry_idempotent(|| self.get_data(path)).await;
+        let mut is_synced = false;
         let policy = RetryPolicy::exponential(BACKOFF_MIN, BACKOFF_MAX);
         let mut conflicts = policy.attempts_max(ATTEMPTS_MAX).at_once(1).retries();
 
         loop {
-            let new_data = change(&data)?;
-            match self.set_data_at(path, new_data, stat.version).await {
-                // Another client has written first.
-                Err(error) if error.kind() == ErrorKind::BadVersion => {
-                    conflicts.pause(self, error).await?;
+            match read.and_then(|(data, stat)| Ok((change(&data)?, stat.version))) {
+                Ok((new_data, version)) => match self.set_data_at(path, new_data, version).await {
+                    // Another client has written first.
+                    Err(error) if error.kind() == ErrorKind::BadVersion => {
+                        conflicts.pause(self, error).await?;
+                    }
+                    result => return result,
+                },
+                Err(error) => {
+                    // No write checks this read, and the node may just have been created or
+                    // repaired.
+                    let may_be_stale =
+                        matches!(error.kind(), ErrorKind::NoNode | ErrorKind::InvalidData);
+                    if is_synced || !may_be_stale {
+                        return Err(error);
+                    }
                 }
-                result => return result,
             }
 
-            // Without the sync, a server that lags behind would show the same version again.
-            (data, stat) = read_after_sync(self, path, || self.get_data(path)).await?;
+            // Without the sync, a server that lags behind would show the same state again.
+            read = read_after_sync(self, path, || self.get_data(path)).await;
+            is_synced = true;
         }
     }
 

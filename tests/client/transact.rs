@@ -438,3 +438,58 @@ async fn error_after_a_mixture_of_old_and_new_data_is_not_returned() {
     });
     assert_eq!((soon(audit).await, calls.get()), (Ok(()), 2));
 }
+
+#[tokio::test]
+async fn transaction_with_one_read_ends_although_the_node_keeps_changing() {
+    let fixture = Fixture::start().await;
+    let client = fixture.connect().await;
+    create(&client, "/busy", "0").await;
+    let calls = Cell::new(0);
+    let reading = client.transact(async |tx| {
+        let seen = number(tx.get("/busy").await?);
+        count(&calls);
+        client.set_data("/busy", (seen + 1).to_string(), Version::ANY).await?;
+        Ok(seen)
+    });
+    assert_eq!(soon(reading).await.unwrap(), 1);
+    assert_eq!(calls.get(), 2);
+}
+
+#[tokio::test]
+async fn only_a_call_that_writes_nothing_pays_for_a_sync() {
+    let fixture = Fixture::start().await;
+    let (client, wire) = fixture.connect_wired().await;
+    create(&client, "/a", "0").await;
+    let counted = Cell::new(wire.requests());
+    let requests = || wire.requests() - counted.replace(wire.requests());
+
+    for expected in [2, 3] {
+        soon(client.update("/a", |_| "1")).await.ok();
+        assert_eq!(requests(), expected, "update");
+        soon(client.delete_all("/a")).await.ok();
+        assert_eq!(requests(), expected, "delete_all");
+    }
+    soon(client.transact(async |tx| tx.get("/a").await)).await.unwrap();
+    assert_eq!(requests(), 3);
+    soon(client.transact(async |tx| increment(&tx, "/a").await)).await.unwrap();
+    assert_eq!(requests(), 2);
+
+    soon(client.copy_all("/a", "relative")).await.unwrap_err();
+    assert_eq!(requests(), 0);
+}
+
+#[tokio::test]
+async fn lost_sync_does_not_make_an_outcome_unknown() {
+    let fixture = Fixture::start().await;
+    let (client, wire) = fixture.connect_wired().await;
+    for call in 0..3 {
+        wire.cut_before_reply(OpCode::Sync);
+        let error = match call {
+            0 => soon(client.update("/missing", |_| "")).await.unwrap_err(),
+            1 => soon(client.delete_all("/missing")).await.unwrap_err(),
+            _ => soon(client.copy_all("/missing", "/copy")).await.unwrap_err(),
+        };
+        assert_eq!((error.kind(), error.outcome()), (ErrorKind::NoNode, Outcome::Rejected));
+        assert_eq!(wire.count(OpCode::Sync), 2 * (call + 1));
+    }
+}

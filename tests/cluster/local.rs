@@ -172,6 +172,16 @@ async fn connect_to_read(cluster: &TestingCluster) -> Client {
     soon(options.connect(&cluster.connect_string())).await.unwrap()
 }
 
+#[tokio::test(start_paused = true)]
+async fn transaction_with_one_read_works_without_a_quorum() {
+    let cluster = start(spec().read_only_after(Duration::from_millis(100))).await;
+    for id in [1, 2] {
+        soon(cluster.kill(id)).await;
+    }
+    let client = connect_to_read(&cluster).await;
+    assert_eq!(soon(client.transact(async |tx| tx.get("/missing").await)).await.unwrap(), None);
+}
+
 #[tokio::test]
 async fn read_only_clients_can_read_without_a_quorum() {
     let cluster = start(spec().read_only_after(Duration::from_millis(100))).await;

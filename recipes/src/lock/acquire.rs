@@ -389,6 +389,13 @@ impl LockQueue {
         Ok(items.collect())
     }
 
+    /// Waits until the server has caught up with the leader, so that a list shows all holders.
+    pub(crate) async fn sync(&self) -> Result<(), LockError> {
+        znode::path::validate(&self.path).map_err(LockError::invalid_path)?;
+        let synced = self.client.retry_idempotent(|| self.client.sync(&self.path)).await;
+        synced.map_err(|error| self.client_error(error))
+    }
+
     /// Asks a holder of the lock to release it. `holder` is the path of the holder's queue node.
     /// Returns `false` if this node does not exist any more.
     pub(crate) async fn revoke(&self, holder: &str) -> Result<bool, LockError> {

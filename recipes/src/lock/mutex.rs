@@ -383,6 +383,7 @@ impl Mutex {
     #[doc(alias = "Revoker", alias = "attemptRevoke")]
     pub async fn revoke(&self) -> Result<bool, LockError> {
         let queue = self.queue.current().await?;
+        queue.sync().await?;
         let contenders = queue.contenders(|_, path| path).await?;
         match contenders.first() {
             Some(holder) => queue.revoke(holder).await,

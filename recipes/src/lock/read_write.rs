@@ -313,6 +313,7 @@ impl ReadWriteLock {
     /// If the future is dropped, a request that was already submitted is still executed.
     pub async fn revoke(&self) -> Result<usize, LockError> {
         let queue = self.queue.current().await?;
+        queue.sync().await?;
         let participants = queue.contenders(|contender, path| (contender.mode, path)).await?;
 
         // The holders are the readers at the head of the queue, or else one writer.

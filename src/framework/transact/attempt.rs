@@ -159,12 +159,17 @@ impl Attempt {
         unread
     }
 
-    /// Returns whether the transaction is complete without a commit: it writes nothing, and has
-    /// read at most one node, which needs no check. A witness counts only if the body has requested
-    /// its data.
+    /// Returns whether the transaction needs no commit: it writes nothing, and has read at most one
+    /// node, so it cannot have seen a mixture of old and new data.
     pub(super) fn needs_no_commit(&self) -> bool {
-        let unrequested_witnesses = self.witnesses.difference(&self.requested).count();
-        self.writes.is_empty() && self.read.len() - unrequested_witnesses <= 1
+        self.writes.is_empty() && self.requested_reads().count() <= 1
+    }
+
+    /// Returns the nodes whose data the body has requested, each with the state in which it was
+    /// read.
+    pub(super) fn requested_reads(&self) -> impl Iterator<Item = (&str, Option<NodeState>)> {
+        let requested = self.read.iter().filter(|(path, _)| self.requested.contains(*path));
+        requested.map(|(path, state)| (path.as_str(), *state))
     }
 
     /// Returns a node that the transaction reads and deletes, if the transaction has no witness.
