@@ -7,6 +7,7 @@ mod barriers;
 mod failover;
 mod files;
 mod idle_leader;
+mod lagging;
 mod large_nodes;
 mod local;
 mod metrics;

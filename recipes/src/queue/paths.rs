@@ -149,6 +149,13 @@ impl QueuePaths {
         Ok(())
     }
 
+    /// Waits until the server has caught up with the leader, so that lists show all items and
+    /// shards.
+    pub(super) async fn sync(&self) -> Result<(), RecipeError> {
+        let synced = self.client.retry_idempotent(|| self.client.sync(&self.path)).await;
+        synced.map_err(|error| self.failed(error))
+    }
+
     /// Logs a warning if one of the queue's nodes is an item or a shard of another kind of queue,
     /// because this client never takes it. Sets `has_warned`, and does nothing if it is set already.
     pub(super) fn warn_of_other_items(&self, names: &[String], has_warned: &AtomicBool) {

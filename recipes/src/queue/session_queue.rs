@@ -121,6 +121,12 @@ impl SessionQueue {
         self.check_paths()?;
         self.paths.check_has_ids("Queue")?;
 
+        self.paths.sync().await?;
+        self.remove_after_sync(id).await
+    }
+
+    /// Does the rest of [`remove`](Self::remove). All shards of a queue share one `sync`.
+    pub(super) async fn remove_after_sync(&self, id: &str) -> Result<usize, RecipeError> {
         let id = sanitize_id(id);
         let client = &self.paths.client;
         let names = client.retry_idempotent(|| client.get_children(self.path())).await;

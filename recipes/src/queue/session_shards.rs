@@ -60,7 +60,7 @@ impl SessionShards {
         let paths = QueuePaths::with_default_claims(client, path, order);
         let shards = Shards::new(LIMIT, SHARDS_MAX);
         let state = State { shards, checked_at: None, check: None, queues: BTreeMap::new() };
-        let search = ShardSearch::new(&paths.client, &paths.path);
+        let search = ShardSearch::new(&paths);
         Self {
             paths,
             leaders,
@@ -88,9 +88,11 @@ impl SessionShards {
     pub(super) async fn remove(&self, id: &str) -> Result<usize, RecipeError> {
         self.check_paths()?;
         self.paths.check_has_ids("ShardedQueue")?;
+
+        self.paths.sync().await?;
         let mut removed = 0;
         for name in self.shard_names().await? {
-            let from_shard = self.shard(&name).remove(id).await;
+            let from_shard = self.shard(&name).remove_after_sync(id).await;
             removed += from_shard.map_err(|error| error.unknown_if(removed > 0))?;
         }
         Ok(removed)

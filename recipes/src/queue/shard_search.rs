@@ -4,18 +4,19 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
-use znode::{Client, Error, Stat, Watched};
+use znode::{Error, Stat, Watched};
 
 use super::backlog::{Candidate, Role};
+use super::paths::QueuePaths;
 use super::session_queue::SessionQueue;
-use super::shards::filter_shard_names;
+use super::shards::{Child, filter_shard_names};
 use super::wait_queue::task_timeout;
 use crate::error::RecipeError;
 use crate::support::retry::empty_if_no_node;
@@ -24,8 +25,9 @@ use crate::support::retry::empty_if_no_node;
 /// clones of a queue's handle use the same `ShardSearch`.
 #[derive(Clone)]
 pub(super) struct ShardSearch {
-    client: Client,
-    path: Arc<str>,
+    paths: QueuePaths,
+    /// Whether the items of another kind of queue were reported.
+    has_warned: Arc<AtomicBool>,
     /// Locked by the task that searches.
     searches: Arc<Mutex<Searches>>,
     /// The number of tasks that wait for an item.
@@ -68,10 +70,10 @@ struct SearchResult {
 }
 
 impl ShardSearch {
-    pub(super) fn new(client: &Client, path: &str) -> Self {
+    pub(super) fn new(paths: &QueuePaths) -> Self {
         Self {
-            client: client.clone(),
-            path: path.into(),
+            paths: paths.clone(),
+            has_warned: Arc::default(),
             searches: Arc::default(),
             waiters: Arc::default(),
         }
@@ -81,7 +83,7 @@ impl ShardSearch {
     /// dropped.
     pub(super) fn register_waiter(&self) -> Waiter<'_> {
         self.waiters.fetch_add(1, Ordering::AcqRel);
-        Waiter { search: self, began_at: self.client.runtime().now(), has_item: false }
+        Waiter { search: self, began_at: self.paths.client.runtime().now(), has_item: false }
     }
 
     /// Ends the pending searches and removes their watches, unless a task is waiting for them.
@@ -93,11 +95,19 @@ impl ShardSearch {
 
     /// Lists the names of the shards.
     pub(super) async fn shard_names(&self) -> Result<Vec<Arc<str>>, RecipeError> {
-        let client = &self.client;
-        let path = &*self.path;
+        let client = &self.paths.client;
+        let path = &*self.paths.path;
         let listed = client.retry_idempotent(|| client.get_children(path)).await;
         let names = empty_if_no_node(listed).map_err(|error| RecipeError::client(path, error))?;
-        filter_shard_names(path, names)
+        self.shards_among(names)
+    }
+
+    /// Returns the shards among the children of the queue's node, and warns of items beside them.
+    fn shards_among(&self, names: Vec<String>) -> Result<Vec<Arc<str>>, RecipeError> {
+        let (others, names): (Vec<_>, Vec<_>) =
+            names.into_iter().partition(|name| Child::classify(name) == Child::Other);
+        self.paths.warn_of_other_items(&others, &self.has_warned);
+        filter_shard_names(&self.paths.path, names)
     }
 }
 
@@ -126,7 +136,7 @@ impl Waiter<'_> {
         deadline: Option<Instant>,
         open_shard: impl Fn(&Arc<str>) -> SessionQueue,
     ) -> Result<(SessionQueue, Candidate), RecipeError> {
-        let runtime = self.search.client.runtime();
+        let runtime = self.search.paths.client.runtime();
         let timeout = task_timeout(self.search.waiters.load(Ordering::Acquire), deadline, runtime);
 
         // The same future is polled after each timeout, so the task keeps its position at the lock.
@@ -172,10 +182,10 @@ impl Searches {
         began_at: Instant,
         open_shard: impl Fn(&Arc<str>) -> SessionQueue,
     ) -> Result<(SessionQueue, Candidate), RecipeError> {
-        let path = &*search.path;
+        let path = &*search.paths.path;
         self.call += 1;
         if self.shard_watch.is_none() {
-            self.shard_watch = Some(search.client.watch_children(path));
+            self.shard_watch = Some(search.paths.client.watch_children(path));
         }
 
         loop {
@@ -185,7 +195,8 @@ impl Searches {
             let SearchResult { shard, found, call } = tokio::select! {
                 biased;
                 listed = shard_watch.next() => {
-                    self.set_shards(watched_shard_names(path, listed)?, &open_shard);
+                    let shards = search.shards_among(watched_children(path, listed)?)?;
+                    self.set_shards(shards, &open_shard);
                     continue;
                 }
                 Some(result) = self.running.next(), if !self.running.is_empty() => result,
@@ -239,17 +250,17 @@ impl Searches {
 
 impl fmt::Debug for ShardSearch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ShardSearch").field("path", &self.path).finish_non_exhaustive()
+        f.debug_struct("ShardSearch").field("path", &self.paths.path).finish_non_exhaustive()
     }
 }
 
-/// Returns the names of the shards from the next item of the watch on their parent.
-fn watched_shard_names(
+/// Returns the names in the next item of the watch on the shards' parent.
+fn watched_children(
     path: &str,
     listed: Option<Result<Option<Children>, Error>>,
-) -> Result<Vec<Arc<str>>, RecipeError> {
+) -> Result<Vec<String>, RecipeError> {
     match listed {
-        Some(Ok(Some((names, _)))) => filter_shard_names(path, names),
+        Some(Ok(Some((names, _)))) => Ok(names),
         // The parent does not exist.
         Some(Ok(None)) => Ok(Vec::new()),
         Some(Err(error)) => Err(RecipeError::client(path, error)),

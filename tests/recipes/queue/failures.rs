@@ -474,3 +474,37 @@ async fn queue_reports_the_shards_of_a_sharded_queue() {
     assert!(soon(queue(&client).try_take()).await.unwrap().is_none());
     assert!(capture.text().contains("never takes an item of another kind"));
 }
+
+#[tokio::test]
+async fn sharded_queue_reports_the_items_of_a_simple_queue_once() {
+    let (capture, _recording) = Capture::start();
+    let warnings = || capture.text().matches("never takes an item of another kind").count();
+    let fixture = Fixture::start().await;
+    let client = fixture.connect().await;
+    let sharded = ShardedQueue::new(&client, QUEUE);
+    soon(sharded.put("a")).await.unwrap();
+    let _taken = soon(sharded.take()).await.unwrap();
+    assert_eq!(warnings(), 0);
+
+    soon(SimpleQueue::new(&client, QUEUE).put("b")).await.unwrap();
+    for _ in 0..2 {
+        assert!(soon(sharded.try_take()).await.unwrap().is_none());
+    }
+    assert_eq!(warnings(), 1);
+}
+
+#[tokio::test]
+async fn item_stays_if_the_target_of_its_move_has_an_empty_path() {
+    let fixture = Fixture::start().await;
+    let client = fixture.connect().await;
+    let nowhere = Queue::new(&client, "");
+    let queue = queue(&client).with_dead_letters(&nowhere, 1);
+    soon(queue.put_all(["a", "b"])).await.unwrap();
+    let first = next(&queue).await;
+    let second = next(&queue).await;
+
+    for moved in [soon(first.ack_and_put(&nowhere, "c")).await, soon(second.nack()).await] {
+        assert_eq!(moved.unwrap_err().kind(), RecipeErrorKind::InvalidPath);
+    }
+    assert_eq!(soon(queue.item_count()).await.unwrap(), 2);
+}

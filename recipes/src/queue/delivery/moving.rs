@@ -43,6 +43,7 @@ impl Delivery {
     /// - `InvalidArgument` if `queue` does not support the priority, delay or id of the new item,
     ///   or if the client of `queue` has another chroot. Nothing was sent, and this item returns to
     ///   its queue;
+    /// - `InvalidPath` if the path of `queue` is invalid. This item returns to its queue;
     /// - `Exhausted` if `queue` has used up its sequence numbers. This item returns to its queue.
     ///
     /// # Cancel safety
@@ -63,7 +64,7 @@ impl Delivery {
 
         // The target queue with its own settings, but in this delivery's session.
         let queue = queue.0.settings();
-        let paths = self.paths.target(&queue.paths)?;
+        let paths = self.target(&queue.paths)?;
         let queue = SessionQueue { paths, ..queue.clone() };
         let (path, data) = queue.encode_item(item)?;
 
@@ -80,6 +81,15 @@ impl Delivery {
             Ok(())
         };
         Uninterrupted::new(&runtime, moving).await
+    }
+
+    /// Returns the paths of the queue to which this item moves, in this delivery's session.
+    fn target(&self, queue: &QueuePaths) -> Result<QueuePaths, RecipeError> {
+        // Other invalid paths make the new item's path invalid. This one would put it at the root.
+        if queue.path.is_empty() {
+            queue.validate()?;
+        }
+        self.paths.target(queue)
     }
 
     /// Removes this item from its queue, and creates an item of the queue `target` in the same
@@ -113,7 +123,7 @@ impl Delivery {
     /// if both queues have the same order.
     pub(in crate::queue) async fn move_to_dead_letters(&mut self) -> Result<(), RecipeError> {
         let Some(dead_letters) = &self.dead_letters else { return Ok(()) };
-        let target = self.paths.target(&dead_letters.paths)?;
+        let target = self.target(&dead_letters.paths)?;
 
         let Some(prefix) = self.paths.order.prefix_in(target.order, &self.position.name) else {
             let what = "this dead-letter queue needs items with ids, but the items of the \
