@@ -25,7 +25,7 @@ const INSTANCES: usize = 3;
 const BATCH: u64 = 10;
 /// A table, and its number of rows.
 type Wanted = (&'static str, u64);
-const WANTED: [Wanted; 3] = [("customers", 30), ("invoices", 20), ("orders", 60)];
+const WANTED: [Wanted; 3] = [("customers", 30), ("invoices", 25), ("orders", 60)];
 
 /// An instance that copies tables, and the rows that all instances have copied, in order.
 #[derive(Clone)]
@@ -162,7 +162,10 @@ impl Instance {
             }
             sleep(Duration::from_millis(2)).await;
             self.replica.lock().expect("the lock is not poisoned").push((table.clone(), row));
-            if (row + 1).is_multiple_of(BATCH) && shift.save((row + 1).to_string()).await.is_err() {
+
+            let copied = row + 1;
+            let ends_batch = copied.is_multiple_of(BATCH) || copied == rows;
+            if ends_batch && shift.save(copied.to_string()).await.is_err() {
                 return ControlFlow::Continue(());
             }
 

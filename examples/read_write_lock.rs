@@ -92,12 +92,13 @@ async fn write(client: Client, who: String, timeline: Timeline) -> Result<(), Er
     Ok(())
 }
 
-/// Writes the next number to both nodes, one after the other. The writes fail if the lock is lost.
+/// Writes the next number to both nodes. One transaction writes both or neither, so they stay equal
+/// if the lock is lost.
 async fn advance(client: &Client, guard: &WriteGuard) -> Result<usize, Error> {
     let (data, _) = client.get_data("/index").await?;
     let next = std::str::from_utf8(&data)?.parse::<usize>()? + 1;
-    guard.client().set_data("/index", next.to_string(), Version::ANY).await?;
-    guard.multi([Op::set_data("/backup", next.to_string(), Version::ANY)]).await?;
+    let write = |path| Op::set_data(path, next.to_string(), Version::ANY);
+    guard.multi([write("/index"), write("/backup")]).await?;
     Ok(next)
 }
 

@@ -114,15 +114,19 @@ async fn run() -> Result<(), BoxError> {
         stop.cancelled().await;
         tokio::time::sleep(STOP_TIMEOUT).await;
     };
-    tokio::select! {
-        ended = parts => drop(ended?),
-        () = overdue => eprintln!("some work was not finished in time"),
-    }
-    // This deletes everything that the session still owns.
+    let ended = tokio::select! {
+        ended = parts => ended.map(drop),
+        () = overdue => {
+            eprintln!("some work was not finished in time");
+            Ok(())
+        }
+    };
+
+    // This deletes everything that the session still owns, also after an error.
     if !matches!(timeout(CLOSE_TIMEOUT, supervisor.close()).await, Ok(Ok(()))) {
         eprintln!("no server has confirmed the end of the session; it will expire");
     }
-    Ok(())
+    ended
 }
 
 /// Registers this replica, in every session, and unregisters it at the stop.
