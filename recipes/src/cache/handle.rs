@@ -75,9 +75,11 @@ pub struct Current {
 /// [`Resynced`](crate::CacheChange::Resynced). A node that was deleted and created again counts as
 /// a new node, even if its version is the same (CURATOR-391).
 ///
-/// The cache contains what *its session* has seen. A server that lags behind shows an older state
-/// than other servers do; [`get_at_least`](Self::get_at_least) waits for a state that another
-/// client has seen.
+/// A cache always lags a little, because it reads a node only after the event. It can even lack a
+/// confirmed write of its own session. So [read data that a lock
+/// protects](znode::manual::locks#the-data-is-in-zookeeper-write-through-the-guard) with requests,
+/// and not from a cache. The session's server can lag behind the others, too.
+/// [`get_at_least`](Self::get_at_least) waits for a particular write of any client.
 ///
 /// # When the session ends
 /// The cache of a `Client` ends with the session. [`get`](Self::get) and [`nodes`](Self::nodes)
@@ -179,7 +181,7 @@ impl Cache {
     /// use znode_recipes::Cache;
     ///
     /// let rate = Cache::supervised_node(&supervisor, "/config/rate").start().await?;
-    /// println!("{:?}, up to date: {}", rate.get("/config/rate"), rate.is_current());
+    /// println!("{:?}, following changes: {}", rate.get("/config/rate"), rate.is_current());
     /// # Ok(())
     /// # }
     /// ```
@@ -197,7 +199,7 @@ impl Cache {
     /// use znode_recipes::Cache;
     ///
     /// let workers = Cache::supervised_children(&supervisor, "/workers").start().await?;
-    /// println!("{} workers, up to date: {}", workers.nodes().len(), workers.is_current());
+    /// println!("{} workers, following changes: {}", workers.nodes().len(), workers.is_current());
     /// # Ok(())
     /// # }
     /// ```
@@ -302,8 +304,8 @@ impl Cache {
         (nodes, state.subscribe())
     }
 
-    /// Returns whether the cache is up to date with the server that the client is connected to.
-    /// Sends no request.
+    /// Returns whether the cache is following the changes at its server. Sends no request. Even if
+    /// it is, [`get`](Self::get) can lack the newest writes, including those of this session.
     ///
     /// The result is `false` while the client is not connected to a server with a quorum, or if no
     /// server has replied for two thirds of the [session timeout](Client::session_timeout). After a

@@ -6,7 +6,7 @@
 //! - [`CacheBuilder`] chooses the nodes.
 //! - Each node is a [`CachedNode`].
 //! - [`CacheChanges`] is the stream that yields each [`CacheChange`].
-//! - [`Current`] waits until the cache is up to date.
+//! - [`Current`] is the newest state that the session has seen of one node.
 
 mod builder;
 mod cached_node;

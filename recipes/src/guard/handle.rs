@@ -72,6 +72,10 @@ use crate::support::telemetry::{Holding, LockKind};
 /// - send the [fencing token](Self::token) with each request to another system. That system should
 ///   remember the highest token that it has seen, and reject requests with a lower token.
 ///
+/// [Read the protected data](znode::manual::locks#the-data-is-in-zookeeper-write-through-the-guard)
+/// after you have got the lock, with requests of the lock's session. A cache or another session can
+/// return older data.
+///
 /// [`lost`](Self::lost) and [`state`](Self::state) report a loss as early as it can be detected.
 /// Use them to stop useless work, not as a substitute for guarded writes and fencing tokens.
 ///
