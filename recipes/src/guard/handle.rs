@@ -64,13 +64,17 @@ use crate::support::telemetry::{Holding, LockKind};
 ///
 /// # What it means to hold a lock
 /// ZooKeeper grants a lock to one session at a time, but a holder cannot know that it holds the
-/// lock *now*: its session may have expired while its process was paused. So the resources that the
-/// lock protects should be able to reject a former holder:
+/// lock *now*: its session may have expired while its process was paused. So the system that
+/// receives a write has to [reject a former
+/// holder](znode::manual::locks#a-holder-can-lose-its-lock):
 ///
 /// - write data in ZooKeeper through [`client`](Self::client), whose writes fail once the lock is
 ///   lost;
-/// - send the [fencing token](Self::token) with each request to another system. That system should
-///   remember the highest token that it has seen, and reject requests with a lower token.
+/// - send the [fencing token](Self::token) with each request to another system, including reads.
+///   That system [stores the highest
+///   token](znode::manual::locks#the-data-is-in-a-database-send-the-token) that it has seen, and
+///   rejects lower ones. This suits only exclusive locks: readers, and the holders of a semaphore,
+///   have different tokens at the same time.
 ///
 /// [Read the protected data](znode::manual::locks#the-data-is-in-zookeeper-write-through-the-guard)
 /// after you have got the lock, with requests of the lock's session. A cache or another session can
@@ -239,8 +243,8 @@ impl Guard {
         self.mode
     }
 
-    /// Returns a [`Sequencer`], which identifies this holder. Other processes can use it to verify
-    /// that the lock is still held.
+    /// Returns a [`Sequencer`], which identifies this holder. Another process can use it to fence
+    /// the writes that it makes for this holder.
     ///
     /// ```no_run
     /// # async fn ask(elsewhere: &str) {}

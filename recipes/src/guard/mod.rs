@@ -7,8 +7,8 @@
 //! another client. But three things are certain:
 //!
 //! - A write through [`Guard::client`] takes effect while the lock is held, or not at all.
-//! - A resource that compares [fencing tokens](Guard::token), or verifies a [`Sequencer`], can
-//!   reject requests from former holders.
+//! - A resource that compares [fencing tokens](Guard::token) as part of each write can [reject
+//!   former holders](znode::manual::locks#a-holder-can-lose-its-lock).
 //! - No other client can get the lock before the [deadline](Guard::deadline) of the guard, unless a
 //!   client deletes the lock's node. A [strict](LockOptions::strict) guard extends its deadline
 //!   regularly, and is lost if the deadline passes. The [manual](znode::manual::strict_locks)

@@ -1,5 +1,4 @@
-//! `Sequencer`: identifies one holder of a lock, so that other processes can verify that the lock
-//! is still held.
+//! `Sequencer`: identifies one holder of a lock, so that other processes can fence its writes.
 
 use std::fmt;
 use std::num::ParseIntError;
@@ -16,13 +15,14 @@ const FORMAT: &str = "1";
 /// Identifies one holder of a lock. The holder can send its sequencer to other processes, as text.
 /// (Chubby calls this a sequencer, too.)
 ///
-/// A process that receives a request together with a sequencer has three ways to reject requests
-/// from former holders:
+/// A process that receives a request together with a sequencer has two ways to
+/// [fence](znode::manual::locks#a-holder-can-lose-its-lock) its write:
 ///
-/// - [`verify`](Self::verify) asks ZooKeeper whether the lock is still held.
-/// - [`check`](Self::check) makes a transaction of the process fail if the lock is no longer held.
-/// - The process can remember the highest fencing [`token`](Self::token) that it has seen, and
-///   reject lower ones. This takes no request to ZooKeeper.
+/// - If the data is in ZooKeeper, it adds [`check`](Self::check) to the write's transaction.
+/// - Otherwise, it [sends the fencing
+///   token](znode::manual::locks#the-data-is-in-a-database-send-the-token) with each read and
+///   write, so that the database can reject lower ones. This takes no request to ZooKeeper, and
+///   suits only exclusive locks.
 ///
 /// Chubby's metadata of a file correspond to these fields of a ZooKeeper node:
 ///
@@ -99,9 +99,9 @@ impl Sequencer {
         self.session
     }
 
-    /// Asks ZooKeeper whether this holder still holds the lock. The result describes the time of
-    /// the request: the lock can be lost directly afterwards. The method takes one round trip, with
-    /// a transaction and a read.
+    /// Asks ZooKeeper whether this holder still holds the lock. The lock can be lost directly
+    /// afterwards, so this is no fence: protect a write with [`check`](Self::check) or the
+    /// [`token`](Self::token). The method takes one round trip, with a transaction and a read.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::LockError> {

@@ -199,6 +199,8 @@ impl Candidacy {
 
     /// Returns whether the candidate leads, as far as this client knows. Returns `false` while the
     /// connection is down or has been silent for too long, also if the runtime has not run since.
+    /// Use it for a status page, and never in place of
+    /// [fencing](znode::manual::locks#a-holder-can-lose-its-lock).
     #[doc(alias = "hasLeadership")]
     pub fn is_leader(&self) -> bool {
         let state = self.shared.lock();
@@ -215,6 +217,10 @@ impl Candidacy {
 
     /// Returns a client whose writes take effect only while the current leadership lasts. Returns
     /// `None` if the candidate certainly does not lead.
+    ///
+    /// Call this method before you read the data that you will change. Otherwise, the client can
+    /// belong to a later leadership than your read, and overwrite what another leader has written
+    /// in between.
     pub fn client(&self) -> Option<GuardedClient> {
         self.shared.lock().guard().map(Guard::client)
     }

@@ -85,7 +85,7 @@ pub struct LeaderSelector {
 /// let turn = |term: Term| async move {
 ///     // This write takes effect only while this instance leads.
 ///     let written = term.client().set_data("/reports/by", "host-1", Version::ANY).await;
-///     // With the sequencer, another process can verify that this instance still leads.
+///     // Another process fences its writes with the sequencer's `check` or `token`.
 ///     work(term.sequencer().to_string()).await;
 ///     let lost = term.lost();
 ///     tokio::spawn(async move { println!("{} is over: {}", term.epoch(), lost.await) });
@@ -149,8 +149,8 @@ impl Term {
         &self.client
     }
 
-    /// Returns a [`Sequencer`], with which another process can verify that this instance still
-    /// leads.
+    /// Returns a [`Sequencer`], with which another process can fence the writes that it makes for
+    /// this leader.
     pub fn sequencer(&self) -> &Sequencer {
         &self.sequencer
     }

@@ -72,13 +72,11 @@ pub struct MultiLock {
 /// releases all locks in reverse order.
 ///
 /// ```no_run
-/// # async fn transfer() {}
+/// # async fn transfer(writer: znode_recipes::GuardedClient) {}
 /// # async fn example(guard: znode_recipes::MultiGuard) -> Result<(), znode_recipes::LockError> {
-/// guard.run(transfer()).await?; // drops the transfer as soon as one of the locks is lost
-/// tokio::select! {
-///     () = transfer() => guard.release().await,
-///     reason = guard.lost() => Err(reason.into()),
-/// }
+/// // Drops the transfer as soon as one of the locks is lost.
+/// guard.run(transfer(guard.client()?)).await?;
+/// guard.release().await
 /// # }
 /// ```
 #[derive(Debug)]
