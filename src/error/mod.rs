@@ -47,8 +47,8 @@ thread_local! {
 ///
 /// if let Err(error) = client.delete("/job", Version::ANY).await {
 ///     match (error.kind(), error.outcome()) {
+///         (_, Outcome::Unknown) => println!("{} may have taken effect", error.op()),
 ///         (ErrorKind::NoNode, _) => println!("no node {}", error.path().unwrap_or_default()),
-///         (_, Outcome::Unknown) => println!("{}: check the node before a retry", error.op()),
 ///         _ if error.is_session_over() => println!("connect again"),
 ///         _ => println!("not executed: {error}"),
 ///     }
@@ -110,7 +110,7 @@ struct MissingChroot(Path);
 /// if let Err(error) = client.set_data("/rate", "0.19", Version::ANY).await {
 ///     match error.outcome() {
 ///         Outcome::NotSent | Outcome::Rejected => println!("the rate is unchanged: {error}"),
-///         Outcome::Unknown => println!("read the rate to see whether it was written: {error}"),
+///         Outcome::Unknown => println!("the rate may have changed, or may still change: {error}"),
 ///     }
 /// }
 /// # }
@@ -123,6 +123,10 @@ pub enum Outcome {
     Rejected,
     /// The call may have taken effect, wholly or partly: a request got no reply, or the call failed
     /// after it had begun its change or its work.
+    ///
+    /// A later read cannot prove that it had no effect, and neither can a retry that fails with
+    /// `BadVersion`. The manual shows [how to retry
+    /// safely](crate::manual::transactions#retry-after-a-lost-connection).
     Unknown,
 }
 

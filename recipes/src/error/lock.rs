@@ -37,9 +37,10 @@ use crate::node::sequence::Refusal;
 /// fn describe(error: &LockError) -> String {
 ///     let lock = error.path().unwrap_or("a lock");
 ///     match (error.client_error(), error.op_index()) {
+///         // This comes first, because a write can be executed just before its session ends.
+///         _ if error.outcome() == Outcome::Unknown => format!("{lock}: may have taken effect"),
 ///         _ if error.is_session_over() => "connect again".to_owned(),
 ///         (Some(error), Some(index)) => format!("{lock}: operation {index} failed: {error}"),
-///         _ if error.outcome() == Outcome::Unknown => format!("{lock}: look what was written"),
 ///         _ => format!("{lock}: {:?}", error.kind()),
 ///     }
 /// }

@@ -32,14 +32,14 @@ use crate::error::{LockError, LockErrorKind};
 /// use znode_recipes::{RecipeError, RecipeErrorKind};
 ///
 /// fn describe(error: &RecipeError) -> String {
+///     let path = error.path();
 ///     match error.kind() {
-///         RecipeErrorKind::Foreign => format!("{} has other data", error.path()),
-///         RecipeErrorKind::Client if error.outcome() == Outcome::Rejected => {
-///             format!("{}: {:?}", error.path(), error.client_error())
-///         }
+///         // This comes first, because a write can be executed just before its session ends.
+///         _ if error.outcome() == Outcome::Unknown => format!("{path}: may have taken effect"),
 ///         _ if error.is_session_over() => "connect again".to_owned(),
-///         _ if error.outcome() == Outcome::Unknown => format!("look at {}", error.path()),
-///         kind => format!("{}: {kind}", error.path()),
+///         RecipeErrorKind::Foreign => format!("{path} has other data"),
+///         RecipeErrorKind::Client => format!("{path}: {:?}", error.client_error()),
+///         kind => format!("{path}: {kind}"),
 ///     }
 /// }
 /// # let _ = describe;
