@@ -350,7 +350,8 @@ impl Guard {
     /// The session counts as expired when a server says so, or when a full session timeout has
     /// passed since the client sent the last request that got a reply. If that reply came from a
     /// follower that was cut off from the leader, another client can get the lock before this
-    /// future resolves. With a [strict](LockOptions::strict) guard, this cannot happen.
+    /// future resolves. A [strict](LockOptions::strict) guard prevents that, under [its
+    /// conditions](znode::manual::strict_locks#the-guarantee-and-its-conditions).
     ///
     /// [`run`](Self::run) is the short form of this example:
     ///
@@ -380,7 +381,7 @@ impl Guard {
     /// # async fn work() {}
     /// # async fn example(guard: znode_recipes::Guard) -> Result<(), znode_recipes::LockError> {
     /// tokio::select! {
-    ///     () = work() => {}
+    ///     done = guard.run(work()) => done?, // fails if the lock is lost
     ///     () = guard.revoked() => println!("another client asks for the lock"),
     /// }
     /// guard.release().await
@@ -396,7 +397,9 @@ impl Guard {
 
     /// Returns the time until which no other client can get the lock, unless another client deletes
     /// the lock's node. The lock can be held for longer than that. Returns `None` if the lock is
-    /// lost.
+    /// lost. The guarantee has [further
+    /// conditions](znode::manual::strict_locks#the-guarantee-and-its-conditions), and ends when the
+    /// holder releases the lock or closes its client.
     ///
     /// This is the time until which the leader certainly keeps the session
     /// ([`Client::session_valid_until`](znode::Client::session_valid_until)), minus the allowed

@@ -55,17 +55,6 @@ struct Task {
 
 /// A future that resolves when another client asks the holder to release the lock; see
 /// [`Guard::revoked`](crate::Guard::revoked). All clones resolve.
-///
-/// ```no_run
-/// # async fn work() {}
-/// # async fn example(guard: znode_recipes::Guard) -> Result<(), znode_recipes::LockError> {
-/// tokio::select! {
-///     () = work() => {}
-///     _ = guard.revoked() => println!("another client asks for the lock"),
-/// }
-/// guard.release().await
-/// # }
-/// ```
 #[derive(Clone)]
 #[must_use = "futures do nothing unless awaited"]
 pub struct Revoked(Revocation);

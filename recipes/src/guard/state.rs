@@ -47,23 +47,9 @@ pub enum GuardState {
     Lost(LostReason),
 }
 
-/// A stream of the states of a lock; see [`Guard::states`](crate::Guard::states).
-///
-/// ```no_run
-/// # async fn example(guard: znode_recipes::Guard) {
-/// use znode_recipes::{GuardState, GuardStates};
-///
-/// let mut states: GuardStates = guard.states();
-/// while let Some(state) = states.recv().await {
-///     match state {
-///         GuardState::Held => println!("continue"),
-///         // pause: connection lost; no other client can get the lock in the next 3.217s
-///         GuardState::Suspect { .. } => println!("pause: {state}"),
-///         _ => println!("stop: {state}"),
-///     }
-/// }
-/// # }
-/// ```
+/// A stream of the states of a lock; see [`Guard::states`](crate::Guard::states). The manual says
+/// [what a holder may do](znode::manual::strict_locks#what-a-guard-knows) in each state. To stop
+/// work when the lock is lost, use [`Guard::run`](crate::Guard::run).
 #[must_use = "streams do nothing unless polled"]
 pub struct GuardStates {
     validity: Validity,

@@ -293,7 +293,9 @@ impl LeaderSelector {
     /// If the future is dropped, the work is dropped, too. The instance gives up its leadership or
     /// its place in the queue in the background. Work on another thread cannot be dropped, so give
     /// it the [`Term`]: no other instance follows a [strict](LockOptions::strict) leader before all
-    /// clones of its `Term` were dropped, or its deadline has passed.
+    /// clones of its `Term` were dropped, or its deadline has passed. That holds under the
+    /// [conditions of strict locks](znode::manual::strict_locks#the-guarantee-and-its-conditions),
+    /// and only if you do not close the client or its supervisor meanwhile.
     ///
     /// # Panics
     /// If the work panics.

@@ -193,7 +193,8 @@ impl PeriodicJob {
     /// Work on another thread cannot be dropped, so give it the `Term`, and let it check
     /// [`Term::state`] between its steps. After a timeout or a panic, no attempt follows a
     /// [strict](LockOptions::strict) one before all clones of its `Term` were dropped, or its
-    /// deadline has passed.
+    /// deadline has passed. The conditions are those of
+    /// [`LeaderSelector::run`](crate::LeaderSelector::run).
     ///
     /// # Errors
     /// - `InvalidPath`; `InvalidArgument` if the timeout is zero, or if the schedule returns a time
