@@ -77,8 +77,8 @@ pub struct Error {
 /// The cause of an error: the chroot of the client does not exist, so no node below it can exist.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "the client's chroot {0:?} does not exist; create it; a chroot must be persistent, or have a \
-     persistent child, because the servers remove empty containers"
+    "the client's chroot {0:?} does not exist; if its name is right, create it; a chroot must be \
+     persistent, or have a persistent child, because the servers remove empty containers"
 )]
 struct MissingChroot(Path);
 
