@@ -126,9 +126,9 @@ impl Client {
     /// existing ancestors: if the server refuses a read with `NoAuth`, this also shows that the
     /// ancestor exists.
     ///
-    /// Keep recipes and data in separate trees. A lock or another recipe creates its path and the
-    /// missing ancestors as containers, which the servers delete with their data once they have no
-    /// children. This method does not make such a node persistent.
+    /// This method does not make a container persistent, such as one that a lock has created. So
+    /// keep recipes and data in [separate
+    /// trees](crate::manual::recipes#keep-recipes-and-data-apart).
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {

@@ -52,10 +52,9 @@ use crate::support::per_session::{PerSession, SessionState};
 /// the servers raises the latency of a near one. If that matters, give each region its own counter,
 /// or let the far client reserve blocks with a [`CachedCounter`](crate::CachedCounter).
 ///
-/// The node can also be the parent of other recipes. They create their parents as containers, which
-/// the servers delete after their last child. So the first write into an empty node that has or had
-/// children adds the persistent child `znode-anchor`. Delete such a node with
-/// [`Client::delete_all`]. If you create the node in advance, make it persistent.
+/// [Put no other recipe](znode::manual::recipes#keep-recipes-and-data-apart) at or below the
+/// counter's path, or the servers can delete the number. The node can have children, so delete it
+/// with [`Client::delete_all`]. If you create it in advance, make it persistent.
 #[derive(Clone)]
 #[doc(alias = "DistributedAtomicLong")]
 #[doc(alias = "DistributedAtomicInteger")]

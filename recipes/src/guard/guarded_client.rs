@@ -190,9 +190,9 @@ impl GuardedClient {
     /// Writes the data of a node while the lock is held; see
     /// [`Client::set_data`](znode::Client::set_data).
     ///
-    /// Store no data at the lock's path or above it. The lock creates these nodes as containers if
-    /// they are missing, and the servers delete a container with its data once it has no children.
-    /// If this acquisition has created the node, the write logs a warning, once per session.
+    /// Store no data at the lock's path or above it, because [the servers can delete
+    /// it](znode::manual::recipes#keep-recipes-and-data-apart). If this acquisition has created the
+    /// node, the write logs a warning, once per session.
     ///
     /// # Errors
     /// As [`create`](Self::create).

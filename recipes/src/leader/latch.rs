@@ -17,8 +17,7 @@ use crate::node::sequence::Naming;
 /// participant that has waited longest becomes the leader.
 ///
 /// Keep recipes and data in [separate trees](znode::manual::recipes#keep-recipes-and-data-apart).
-/// The election creates its path and missing ancestors as containers, which the servers delete with
-/// their data once they have no children.
+/// The servers can delete data that is stored at or above the election's path.
 ///
 /// It is compatible with Curator's `LeaderLatch`, so Java and Rust processes can take part in the
 /// same election. Each participant is an ephemeral sequential node `_c_<uuid>-latch-<number>` below

@@ -31,8 +31,7 @@ use crate::support::runtime::wall_clock;
 /// [`Layout::Kazoo`](crate::Layout::Kazoo), it is compatible with kazoo's `Election`.
 ///
 /// Keep recipes and data in [separate trees](znode::manual::recipes#keep-recipes-and-data-apart).
-/// The election creates its path and missing ancestors as containers, which the servers delete with
-/// their data once they have no children.
+/// The servers can delete data that is stored at or above the election's path.
 ///
 /// ```no_run
 /// # async fn round(epoch: znode::Zxid) {}

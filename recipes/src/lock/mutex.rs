@@ -22,8 +22,7 @@ use crate::support::telemetry::LockKind;
 /// order of the calls.
 ///
 /// Keep recipes and data in [separate trees](znode::manual::recipes#keep-recipes-and-data-apart).
-/// The lock creates its path and missing ancestors as containers, which the servers delete with
-/// their data once they have no children.
+/// The servers can delete data that is stored at or above the lock's path.
 ///
 /// It is compatible with Curator's `InterProcessMutex`. Each contender is an ephemeral sequential
 /// node `_c_<uuid>-lock-<number>` below the path, and missing parents are created as containers. So
