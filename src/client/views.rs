@@ -47,7 +47,8 @@ impl Client {
     }
 
     /// Returns a client that uses the same session, and creates nodes with the ACL `acl` by
-    /// default.
+    /// default. Other clients can still delete and replace such a node, unless [its parent is
+    /// protected](crate::manual::production#protect-the-nodes-and-run-it).
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {

@@ -73,7 +73,8 @@ impl Client {
         self.create_with_acl(path, data, mode, &self.default_acl)
     }
 
-    /// Creates a node with the given ACL.
+    /// Creates a node with the given ACL. Other clients can still delete and replace the node,
+    /// unless [its parent is protected](crate::manual::production#protect-the-nodes-and-run-it).
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
