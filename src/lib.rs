@@ -65,10 +65,10 @@
 //! [`update`](Client::update). They are lazy: nothing is sent before the future is polled, unless
 //! the documentation of the method says otherwise. If a connection is lost, they retry their
 //! idempotent requests, which are safe to execute twice; each method documents which requests
-//! these are. [`create_protected`](Client::create_protected),
-//! [`create_proven`](Client::create_proven) and [`multi_proven`](Client::multi_proven) are for
-//! writes that must happen exactly once: if the reply to the write is lost, they find out whether
-//! the write was executed, and report a result only if it is certain.
+//! these are. [`multi_proven`](Client::multi_proven) is for writes that must happen exactly once:
+//! if the reply to the write is lost, it finds out whether the write was executed, and reports a
+//! result only if it is certain. [`create_protected`](Client::create_protected) and
+//! [`create_proven`](Client::create_proven) do that for a node that no other client deletes.
 //!
 //! [`transact`](Client::transact) reads nodes, decides, and writes. If another client has meanwhile
 //! changed a node that was read, `transact` starts again. Nodes that are deleted and recreated need

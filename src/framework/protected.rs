@@ -19,9 +19,9 @@ use crate::types::path;
 
 /// # Helpers for recipes
 impl Client {
-    /// Creates a node with a GUID in front of its name, `<parent>/_c_<uuid>-<name>`, so that
-    /// exactly one node is created even if replies are lost. (Curator: `withProtection()`, with the
-    /// same names.)
+    /// Creates a node with a GUID in front of its name, `<parent>/_c_<uuid>-<name>`, so that the
+    /// client can find the node if the reply is lost. (Curator: `withProtection()`, with the same
+    /// names.)
     ///
     /// If a reply is lost, the client looks for the node on the next connection. It finds a
     /// sequential node by the GUID among the children of the parent, and any other node by its
@@ -29,6 +29,10 @@ impl Client {
     /// persistent node only if the node is newer than the call. If there is no such node, the
     /// client sends the request again, with a new GUID. If the client finds the node, the returned
     /// metadata shows the node's state at the time of this search.
+    ///
+    /// So if another client deletes the node before that search, it is created a second time. For a
+    /// node that others consume, such as an item of a queue, use
+    /// [`multi_proven`](Self::multi_proven).
     ///
     /// If the client has left a silent server, that server may still execute the
     /// [late request](crate::manual::sessions#late-requests). A background task deletes that second
@@ -39,8 +43,8 @@ impl Client {
     /// use znode::CreateMode;
     ///
     /// let mode = CreateMode::EphemeralSequential;
-    /// let place = client.create_protected("/queue/item-", "", mode).await?;
-    /// println!("{}", place.path); // /queue/_c_<uuid>-item-0000000042
+    /// let worker = client.create_protected("/workers/worker-", "10.0.0.7", mode).await?;
+    /// println!("{}", worker.path); // /workers/_c_<uuid>-worker-0000000042
     /// # Ok(())
     /// # }
     /// ```
@@ -92,19 +96,20 @@ impl Client {
     ///
     /// This method returns an ephemeral node only if the node belongs to this session, and a
     /// persistent node only if the node is newer than `seen`. If there is no such node, it returns
-    /// `None`. In this case, the `create` cannot take effect later. If it can, because the client
-    /// has left a silent server in the last five minutes, the method returns an error instead.
+    /// `None`. In this case, either the `create` was not executed, or another client has already
+    /// deleted the node. If the `create` can still take effect, because the client has left a
+    /// silent server in the last five minutes, the method returns an error instead.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
     /// use znode::{CreateMode, Op, Outcome, Version};
     ///
-    /// let path = format!("/queue/{}", client.protected_name("item"));
+    /// let path = format!("/workers/{}", client.protected_name("worker"));
     /// let (mode, seen) = (CreateMode::Ephemeral, client.last_zxid());
-    /// let ops = [Op::check("/queue/open", Version::ANY), Op::create(&path, "", mode)];
+    /// let ops = [Op::check("/ready", Version::ANY), Op::create(&path, "", mode)];
     /// match client.multi(ops).await {
     ///     Err(error) if error.outcome() == Outcome::Unknown => {
-    ///         println!("created: {}", client.find_protected(&path, mode, seen).await?.is_some());
+    ///         println!("exists: {}", client.find_protected(&path, mode, seen).await?.is_some());
     ///     }
     ///     answered => drop(answered?),
     /// }

@@ -27,10 +27,11 @@ impl Client {
     /// The last row also applies to a missing node if the client has left a silent server, which
     /// may still execute the [late request](crate::manual::sessions#late-requests).
     ///
-    /// So use this method for ephemeral nodes: for them, the last row of the table otherwise
-    /// applies only if another client creates or deletes a node at the same path at the same
-    /// moment. If one session makes several calls for one path at the same time, each of them may
-    /// conclude that it has created the node. For persistent nodes,
+    /// By the first row, a node that another client deletes during the call can be created twice.
+    /// So use this method for ephemeral nodes that only their owner deletes. For them, the last row
+    /// of the table otherwise applies only if another client creates or deletes a node at the same
+    /// path at the same moment. If one session makes several calls for one path at the same time,
+    /// each of them may conclude that it has created the node. For persistent nodes,
     /// [`create_protected`](Self::create_protected) is more often certain of the outcome, and
     /// [`multi_proven`](Self::multi_proven) is always certain.
     ///
