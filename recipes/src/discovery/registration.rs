@@ -22,8 +22,10 @@ use crate::support::debug::debug_fields;
 /// let instance = ServiceInstance::new("billing", "host-1").with_address("10.0.0.7");
 /// let mut registration: Registration = discovery.register(instance).await?;
 ///
-/// let busy = registration.instance().clone().with_payload(&"busy")?;
-/// registration.update(busy).await?;
+/// // Before a shutdown: providers stop choosing this instance.
+/// let mut draining = registration.instance().clone();
+/// draining.enabled = false;
+/// registration.update(draining).await?;
 /// registration.unregister().await
 /// # }
 /// ```
