@@ -48,7 +48,10 @@ impl Client {
     /// use znode::Acl;
     ///
     /// let (_, stat) = client.get_acl("/rates").await?;
-    /// client.set_acl("/rates", &[Acl::read_only()], stat.aversion).await?;
+    /// // `creator_all` keeps all permissions for this client's identities. Without such an entry,
+    /// // the client could neither write the node nor change its ACL again.
+    /// let acl = [Acl::creator_all(), Acl::read_only()];
+    /// client.set_acl("/rates", &acl, stat.aversion).await?;
     /// # Ok(())
     /// # }
     /// ```

@@ -30,7 +30,7 @@ const NAME: &str = "multi";
 /// let ops = [
 ///     Op::check("/ready", Version::ANY),
 ///     Op::create("/jobs/1", "to do", mode),
-///     Op::create_with_acl("/jobs/1/notes", "", mode, &[Acl::read_only()]),
+///     Op::create_with_acl("/jobs/1/notes", "", mode, &[Acl::creator_all()]),
 ///     Op::set_data("/jobs", "1", 0),
 ///     Op::delete("/drafts/1", Version::ANY),
 /// ];

@@ -47,10 +47,10 @@ pub struct Current {
 /// use znode_recipes::Cache;
 ///
 /// let config = Cache::tree(&client, "/config").start().await?;
+/// let mut changes = config.changes(); // before `get`, so that no change is missed
 /// if let Some(rate) = config.get("/config/rate") {
 ///     println!("{}", String::from_utf8_lossy(&rate.data)); // from memory, without a request
 /// }
-/// let mut changes = config.changes();
 /// while let Some(change) = changes.recv().await {
 ///     println!("{}", change?); // changed: /config/rate
 /// }

@@ -32,12 +32,11 @@ use crate::support::debug::debug_fields;
 ///
 /// ```no_run
 /// # async fn example(guard: znode_recipes::Guard) -> Result<(), znode_recipes::LockError> {
-/// use znode::{Acl, CreateMode, Op, Version};
+/// use znode::{CreateMode, Op, Version};
 ///
 /// let writer = guard.client();
 /// let mode = CreateMode::Persistent;
 /// writer.create("/invoices/4711", "draft", mode).await?;
-/// writer.create_with_acl("/invoices/4711/paid", "", mode, &[Acl::read_only()]).await?;
 /// let done = [Op::delete("/todo/4711", Version::ANY), Op::set_data("/invoices/4711", "sent", 0)];
 /// writer.multi(done).await?; // all or none, and only while the lock is held
 /// writer.delete("/invoices/4710", Version::ANY).await?;

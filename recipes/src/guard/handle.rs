@@ -262,8 +262,8 @@ impl Guard {
     /// has crashed. This is known only if both the previous holder and this holder have set a
     /// [lock-delay](crate::Mutex::with_lock_delay). Otherwise the method returns `None`.
     ///
-    /// The new holder can then repair work that was left unfinished, or
-    /// [wait](Self::wait_out_delay) until no request of the previous holder can still arrive.
+    /// The new holder can [wait](Self::wait_out_delay) for late requests of the previous holder,
+    /// and then repair work that was left unfinished.
     pub fn unclean_death(&self) -> Option<&UncleanDeath> {
         self.died.as_ref()
     }

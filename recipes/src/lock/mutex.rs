@@ -124,9 +124,13 @@ impl Mutex {
     /// releasing the lock. (Chubby calls this a lock-delay, too.)
     ///
     /// While a client holds the lock, it keeps a tombstone, which is a node beside the lock. If the
-    /// holder dies, the next holder finds the tombstone, and can wait for `delay` or repair
+    /// holder dies, the next holder finds the tombstone, and can wait for `delay`, and then repair
     /// unfinished work; see [`Guard::unclean_death`]. The delay is not enforced: the new holder
     /// decides whether to wait.
+    ///
+    /// Releasing or dropping the new guard erases the record of the death, unless that interrupts
+    /// [`Guard::wait_out_delay`]. So keep the guard until the repair has succeeded: if you give up,
+    /// or your task is cancelled, no later holder learns of the unfinished work.
     ///
     /// The tombstone is a persistent node `<path>-tombstone`. It is written after the lock was
     /// granted, in a transaction that also checks that the holder's own node still exists. A
@@ -135,15 +139,19 @@ impl Mutex {
     /// such as a Curator client, neither writes nor reads tombstones.
     ///
     /// ```no_run
-    /// # async fn recover(token: znode::Zxid) {}
+    /// # async fn repair(token: znode::Zxid) -> std::io::Result<()> { Ok(()) }
     /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::LockError> {
     /// use std::time::Duration;
     ///
     /// let mutex = znode_recipes::Mutex::new(&client, "/locks/invoice-run");
     /// let guard = mutex.with_lock_delay(Duration::from_secs(60)).lock().await?;
-    /// if let Some(death) = guard.unclean_death() {
-    ///     recover(death.holder().token()).await;
+    /// if guard.unclean_death().is_some() {
+    ///     // Waits first, because a late request of the dead holder could undo the repair.
     ///     guard.wait_out_delay().await?;
+    ///     while let Err(error) = guard.run(repair(guard.token())).await? {
+    ///         eprintln!("cannot repair the invoices yet: {error}");
+    ///         tokio::time::sleep(Duration::from_secs(5)).await;
+    ///     }
     /// }
     /// guard.release().await
     /// # }

@@ -33,9 +33,20 @@ const DEFAULT_SETTLING: Duration = Duration::from_secs(1);
 /// some members do not know yet that another member has joined or left.
 ///
 /// ```no_run
-/// # async fn read(queue: &str) {}
+/// # async fn read_batch(queue: &str, token: znode::Zxid) -> std::io::Result<()> { Ok(()) }
 /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::RecipeError> {
-/// use znode_recipes::Partitioner;
+/// use std::time::Duration;
+/// use znode_recipes::{Part, Partitioner};
+///
+/// // Never returns, because the share would immediately yield the released part again.
+/// async fn work(part: &Part) {
+///     loop {
+///         if let Err(error) = read_batch(part.name(), part.token()).await {
+///             eprintln!("cannot read {}: {error}", part.name());
+///         }
+///         tokio::time::sleep(Duration::from_secs(1)).await;
+///     }
+/// }
 ///
 /// let queues = Partitioner::new(&client, "/work-queues", ["orders", "mails", "bills"])?;
 /// let mut share = queues.join("host-1").await?;
@@ -43,7 +54,7 @@ const DEFAULT_SETTLING: Duration = Duration::from_secs(1);
 ///     let part = part?;
 ///     tokio::spawn(async move {
 ///         // The work is dropped if the part is recalled, or lost with the session.
-///         if let Err(error) = part.run(read(part.name())).await {
+///         if let Err(error) = part.run(work(&part)).await {
 ///             println!("{error}");
 ///         }
 ///     });
@@ -136,32 +147,7 @@ impl Partitioner {
     /// again. It also reports if a server refuses a request, for example with `NoAuth`. The member
     /// then retries the request with backoff. The share ends when the supervisor is closed.
     ///
-    /// ```no_run
-    /// # async fn read(queue: &str) {}
-    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-    /// use znode::{ConnectOptions, Supervisor};
-    /// use znode_recipes::Partitioner;
-    ///
-    /// let supervisor = Supervisor::connect(ConnectOptions::new(), "zk1,zk2,zk3").await?;
-    /// let queues = Partitioner::supervised(&supervisor, "/work-queues", ["orders", "mails"])?;
-    /// let mut share = queues.join("host-1").await?;
-    /// let mut events = share.events();
-    /// loop {
-    ///     tokio::select! {
-    ///         Some(event) = events.recv() => println!("{event}"), // interrupted, resumed, …
-    ///         part = share.recv() => {
-    ///             let Some(part) = part.transpose()? else { break };
-    ///             tokio::spawn(async move {
-    ///                 if let Err(error) = part.run(read(part.name())).await {
-    ///                     println!("{error}");
-    ///                 }
-    ///             });
-    ///         }
-    ///     }
-    /// }
-    /// # Ok(())
-    /// # }
-    /// ```
+    /// The manual has [a whole program](znode::manual::shards).
     ///
     /// # Errors
     /// As [`new`](Self::new).
