@@ -17,8 +17,9 @@ const NODES_MAX: usize = 1_000;
 
 /// A type whose values can be published as the settings of a
 /// [`Configuration`](crate::Configuration). You can implement this trait for your own types. The
-/// settings are stored as a tree of nodes, so operators can read them, and other applications can
-/// write them.
+/// settings are stored as a tree of nodes, so operators and other applications can read them.
+/// Change them only by publishing a new version: members that have read a version do not notice an
+/// edit of its nodes.
 ///
 /// With the `serde` feature, `Json<T>` implements this trait for any type `T` that serde can
 /// convert.
