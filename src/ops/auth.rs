@@ -15,7 +15,7 @@ use crate::session::WatchEffect;
 /// use znode::ClientInfo;
 ///
 /// let seen_as: Vec<ClientInfo> = client.who_am_i().await?;
-/// let is_bob = seen_as.iter().any(|info| info.scheme == "digest" && info.user == "bob");
+/// println!("{seen_as:?}");
 /// # Ok(())
 /// # }
 /// ```
@@ -23,7 +23,8 @@ use crate::session::WatchEffect;
 pub struct ClientInfo {
     /// The scheme by which the client has proved this identity, such as `digest`.
     pub scheme: String,
-    /// The name of the identity, without any secret.
+    /// The name of the identity, without any secret. With `digest`, the name proves nothing,
+    /// because the server accepts any password for it.
     pub user: String,
 }
 
