@@ -10,7 +10,8 @@ use crate::error::RecipeError;
 use crate::support::recipe_span::RecipeSpan;
 
 /// A latch at which clients wait until an event has happened a given number of times. Each call of
-/// [`count_down`](Self::count_down) is counted exactly once, even if replies are lost.
+/// [`count_down`](Self::count_down) is counted exactly once, even if replies are lost. The latch
+/// counts calls, not clients, so a client that restarts and calls again is counted twice.
 ///
 /// ```no_run
 /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::RecipeError> {

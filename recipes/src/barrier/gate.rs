@@ -20,6 +20,9 @@ const PARENTS_MAX: usize = 10;
 /// A barrier that one client closes, and at which others wait until it is opened. The barrier is
 /// closed while its node exists. So it stays closed if the client that has closed it crashes.
 ///
+/// A barrier is no lock: several clients can close it at the same time, and the first `open` opens
+/// it for all.
+///
 /// ```no_run
 /// # async fn migrate() {}
 /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::RecipeError> {

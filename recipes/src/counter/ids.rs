@@ -31,13 +31,13 @@ const AGE_MAX: Duration = Duration::from_secs(1);
 /// # }
 /// ```
 ///
-/// Each process reserves a block of ids with one request, and then returns them without further
-/// requests. A block begins at the millisecond in which it was reserved, or at the end of the
-/// previous block if that is later. So each id of a process is larger than all earlier ids of the
-/// same process. But an id can be smaller than an id that another process has returned shortly
-/// before. The time between the two is then shorter than the time for which a process [uses a
-/// block](Self::with_age_max), one second by default. No id is returned twice, even if a clock is
-/// set back.
+/// Each handle, together with its clones, reserves a block of ids with one request, and then
+/// returns them without further requests. A block begins at the millisecond in which it was
+/// reserved, or at the end of the previous block if that is later. So each id is larger than all
+/// earlier ids of the same handle. But it can be smaller than an id that another handle has
+/// returned shortly before, even in the same process. The time between the two is then shorter than
+/// the time for which a handle [uses a block](Self::with_age_max), one second by default. No id is
+/// returned twice, even if a clock is set back.
 #[derive(Clone)]
 #[doc(alias = "snowflake")]
 #[doc(alias = "id_generator")]

@@ -58,7 +58,8 @@ use crate::support::runtime::wall_clock;
 /// let strict = LockOptions::new().strict();
 /// let selector = LeaderSelector::new(&client, "/leaders/reports").with_options(strict);
 /// println!("at {}: {:?}", selector.path(), selector.participants().await?);
-/// let report = selector.run(|_| async { ControlFlow::Break("done") }).await?; // run only once
+/// // `Break` ends only this call. Each other instance still gets its turn, and runs the work, too.
+/// let report = selector.run(|_| async { ControlFlow::Break("done") }).await?;
 /// println!("{report}, and now {:?} leads", selector.leader().await?);
 /// # Ok(())
 /// # }

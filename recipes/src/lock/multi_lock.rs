@@ -383,7 +383,8 @@ impl MultiGuard {
     ///
     /// # Errors
     /// `LockLost` if a lock was lost before the work was complete; the work was dropped. The
-    /// outcome is as with [`Guard::run`].
+    /// outcome is as with [`Guard::run`], except that it is `NotSent` after any loss before the
+    /// first poll of this future.
     ///
     /// # Cancel safety
     /// Dropping the future drops the work.

@@ -87,9 +87,9 @@ impl PersistentNode {
     /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::RecipeError> {
     /// use znode_recipes::PersistentNode;
     ///
-    /// let limits = PersistentNode::persistent(&client, "/config/limits", "100")?;
-    /// limits.until_created().await?;
-    /// println!("{}: {}", limits.path(), limits.state());
+    /// let address = PersistentNode::persistent(&client, "/addresses/host-1", "10.0.0.7")?;
+    /// address.until_created().await?;
+    /// println!("{}: {}", address.path(), address.state());
     /// # Ok(())
     /// # }
     /// ```
@@ -147,7 +147,8 @@ impl PersistentNode {
     /// Starts a background task that creates a [persistent](Self::persistent) node at `path`, and
     /// recreates it whenever another client deletes it. The task continues in each new session
     /// of the supervisor. Data that other clients have written to the node stays when a new session
-    /// begins.
+    /// begins. But each call of this method, and so each start of the process, replaces it with
+    /// `data`.
     ///
     /// When the session ends or a server refuses a request, the state changes as described for
     /// [`supervised`](Self::supervised).
@@ -158,9 +159,9 @@ impl PersistentNode {
     /// use znode_recipes::PersistentNode;
     ///
     /// let supervisor = Supervisor::connect(ConnectOptions::new(), "zk1,zk2,zk3").await?;
-    /// let limits = PersistentNode::supervised_persistent(&supervisor, "/config/limits", "100")?;
-    /// limits.until_created().await?;
-    /// limits.set("200").await?; // if the session ends now, this is written in the next one
+    /// let status = PersistentNode::supervised_persistent(&supervisor, "/status/host-1", "idle")?;
+    /// status.until_created().await?;
+    /// status.set("busy").await?; // if the session ends now, this is written in the next one
     /// # Ok(())
     /// # }
     /// ```

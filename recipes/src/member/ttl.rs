@@ -24,12 +24,13 @@ use crate::support::sessions::Sessions;
 /// let lease = TtlNode::new(&client, "/leases/host-1", hour, "idle")?;
 /// lease.until_created().await?;
 /// lease.set("busy").await?;
-/// drop(lease); // the node expires in an hour
+/// drop(lease); // the node expires in 30 to 60 minutes
 /// # Ok(())
 /// # }
 /// ```
 ///
-/// Dropping this handle ends the task, so the node expires after its TTL.
+/// Dropping this handle ends the task. The TTL counts from the task's last write, so the node can
+/// expire as early as half its TTL after the drop.
 ///
 /// Servers must support nodes with a TTL: Apache ZooKeeper does so since 3.5.3, with
 /// `extendedTypesEnabled=true`.

@@ -143,7 +143,8 @@ impl Part {
     ///
     /// # Errors
     /// `LockLost` if the lock of the part was lost before the work was complete; the work was
-    /// dropped. The outcome is as with [`Guard::run`].
+    /// dropped. The outcome is as with [`Guard::run`], except that it is `NotSent` after any loss
+    /// before the first poll of this future.
     ///
     /// # Cancel safety
     /// If the future is dropped, the work is dropped, too.
