@@ -13,6 +13,7 @@ mod election;
 mod explored;
 mod explored_fix;
 mod explored_service;
+mod finished_job;
 mod former_holder;
 mod guarded;
 mod kazoo_members;

@@ -27,22 +27,54 @@ use crate::support::sessions::Sessions;
 ///
 /// The jobs are the children of one node, which is called the group. The nodes below a job have the
 /// same names and contents as those of a [`HotStandby`]. Create a persistent node for each job.
-/// When a job is done, remove it with [`Client::delete_all`], or it is taken again and again.
-/// That also deletes the job's lock, which drops the work. So make it the work's last step, and keep
-/// your own nodes outside the job's path: a job that is deleted only partly starts over.
+/// This recipe is for long jobs. For many short ones, use a [`Queue`](crate::Queue).
 ///
-/// ```no_run
-/// # async fn example(client: znode::Client) -> Result<(), znode_recipes::LockError> {
-/// use std::ops::ControlFlow;
-/// use znode_recipes::ColdStandby;
+/// A job is taken again and again until it is removed. Remove a finished job in one guarded
+/// transaction, as `remove_job` does below. [`Client::delete_all`] is not atomic: it can leave the
+/// job without its checkpoint, so that it starts over. Keep your own nodes outside the job's path.
 ///
-/// ColdStandby::new(&client, "/jobs")
-///     .run(|shift| async move {
-///         println!("{} is ours, epoch {}", shift.path(), shift.epoch());
-///         ControlFlow::<()>::Continue(()) // continue with the next free job
-///     })
-///     .await
-/// # }
+/// The removal also deletes the job's lock. That can drop the closure's future, and log the warning
+/// "lock lost", so make it the last step. If an instance crashes before it, the next one [repeats
+/// the work since the last checkpoint](znode::manual::checkpoints#a-row-can-be-imported-twice).
+///
+/// ```
+/// use std::{ops::ControlFlow, time::Duration};
+///
+/// use tokio::time::sleep;
+/// use znode::{Op, Supervisor, Version};
+/// use znode_recipes::{ColdStandby, LockError, Shift};
+///
+/// async fn run_jobs<F: Future<Output = std::io::Result<()>>>(
+///     zk: &Supervisor,
+///     work: &impl Fn(Shift) -> F,
+/// ) -> Result<(), LockError> {
+///     let run_job = |shift: Shift| async move {
+///         if let Err(error) = work(shift.clone()).await {
+///             eprintln!("{} will continue from its checkpoint: {error}", shift.path());
+///             sleep(Duration::from_secs(5)).await;
+///             return ControlFlow::Continue(());
+///         }
+///         while let Err(error) = remove_job(zk, &shift).await {
+///             eprintln!("cannot remove {} yet: {error}", shift.path());
+///             sleep(Duration::from_secs(1)).await;
+///         }
+///         ControlFlow::Continue(())
+///     };
+///     ColdStandby::supervised(zk, "/jobs").run(run_job).await
+/// }
+///
+/// async fn remove_job(zk: &Supervisor, shift: &Shift) -> Result<(), LockError> {
+///     let job = shift.path();
+///     let mut deletions = Vec::new();
+///     for parent in [&format!("{job}/instances"), job] {
+///         for child in zk.client().get_children(parent).await? {
+///             deletions.push(Op::delete(format!("{parent}/{child}"), Version::ANY));
+///         }
+///     }
+///     deletions.push(Op::delete(job, Version::ANY));
+///     shift.term().client().multi(deletions).await?;
+///     Ok(())
+/// }
 /// ```
 ///
 /// ```no_run
@@ -84,16 +116,6 @@ impl ColdStandby {
     /// Creates a handle for the jobs below the path `group`, for an instance that runs jobs in each
     /// session of a [`Supervisor`]. After a session has ended, [`run`](Self::run) continues in the
     /// next one.
-    ///
-    /// ```no_run
-    /// # async fn example(supervisor: znode::Supervisor) -> Result<(), znode_recipes::LockError> {
-    /// use std::ops::ControlFlow;
-    /// use znode_recipes::ColdStandby;
-    ///
-    /// let jobs = ColdStandby::supervised(&supervisor, "/jobs");
-    /// jobs.run(|shift| async move { ControlFlow::Break(println!("{}", shift.path())) }).await
-    /// # }
-    /// ```
     pub fn supervised(supervisor: &Supervisor, group: impl Into<String>) -> Self {
         Self::in_sessions(Sessions::of_supervisor(supervisor), group.into())
     }
