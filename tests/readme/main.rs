@@ -18,6 +18,7 @@ mod former_holder;
 mod guarded;
 mod kazoo_members;
 mod killed_server;
+mod latch_events;
 mod lock;
 mod lock_under_faults;
 mod lost_session;

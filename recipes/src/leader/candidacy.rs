@@ -27,22 +27,8 @@ use crate::support::sessions::Sessions;
 /// with [`CloseMode::Silent`]. `leave` needs the value itself, so end a candidacy in an `Arc` by
 /// closing its client or supervisor.
 ///
-/// ```no_run
-/// # async fn example(client: znode::Client) {
-/// use znode_recipes::{LeaderEvent, LeaderLatch};
-///
-/// let candidacy = LeaderLatch::new(&client, "/leaders/billing").with_id("host-1").join();
-/// let mut events = candidacy.events();
-/// while let Some(event) = events.recv().await {
-///     match event {
-///         LeaderEvent::Elected { epoch, .. } => println!("we lead, epoch {epoch}"),
-///         other => println!("{other}"), // leadership lost: the session expired
-///     }
-/// }
-/// # }
-/// ```
-///
-/// The following example uses no events:
+/// [`LeaderEvents`] shows how to run work while the candidate leads. This example makes a single
+/// write:
 ///
 /// ```no_run
 /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::LockError> {

@@ -95,19 +95,36 @@ pub enum LeaderEvent {
 /// Up to 10,000 events wait for the reader. If there are more, the oldest ones are dropped, and
 /// [`LeaderEvent::Lagged`] takes their place.
 ///
-/// ```no_run
-/// # async fn example(candidacy: znode_recipes::Candidacy) {
-/// use znode_recipes::{LeaderEvent, LeaderEvents};
+/// Work only after `Elected` or `Reassured`, and stop at any other event: `Deposed` can come
+/// without a `Suspect` before it. An event can be late, so the work must also
+/// [fence](znode::manual::locks#a-holder-can-lose-its-lock) its writes with the epoch. This loop
+/// calls `work` again after each interruption, so the work must be idempotent, too.
 ///
-/// let mut events: LeaderEvents = candidacy.events();
-/// while let Some(event) = events.recv().await {
-///     match event {
-///         LeaderEvent::Elected { .. } | LeaderEvent::Reassured { .. } => println!("work"),
-///         LeaderEvent::Suspect { .. } => println!("pause"),
-///         _ => println!("{event}"), // leadership lost: the session expired
+/// ```
+/// use znode::Zxid;
+/// use znode_recipes::{Candidacy, LeaderEvent, LockError};
+///
+/// async fn work_while_leading<F: Future<Output = ()>>(
+///     candidacy: Candidacy,
+///     work: impl Fn(Zxid) -> F,
+/// ) -> Result<(), LockError> {
+///     let mut events = candidacy.events();
+///     let mut next = events.recv().await;
+///     while let Some(event) = next {
+///         next = match event {
+///             LeaderEvent::Elected { epoch, .. } | LeaderEvent::Reassured { epoch, .. } => {
+///                 tokio::select! {
+///                     biased;
+///                     next = events.recv() => next, // Any event drops the work.
+///                     () = work(epoch) => break,
+///                 }
+///             }
+///             LeaderEvent::Failed(error) => return Err(error),
+///             _ => events.recv().await,
+///         };
 ///     }
+///     Ok(()) // Dropping the candidacy leaves the election.
 /// }
-/// # }
 /// ```
 #[must_use = "streams do nothing unless polled"]
 #[doc(alias = "LeaderLatchListener")]
