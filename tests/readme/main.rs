@@ -29,6 +29,7 @@ mod pages;
 mod paused;
 mod proxy;
 mod real_database;
+mod recovered_orders;
 mod reports;
 mod retried_deposit;
 mod service_under_faults;

@@ -17,11 +17,16 @@ use crate::support::recipe_span::RecipeSpan;
 /// transaction again.
 ///
 /// ```no_run
+/// # fn reserve(id: &str, order: &[u8]) -> bool { true }
 /// # async fn example(ballot: znode_recipes::Ballot) -> Result<(), znode_recipes::RecipeError> {
-/// use znode_recipes::{Ballot, Vote};
+/// use znode_recipes::Vote;
 ///
-/// println!("{}: {:?} among {:?}", ballot.id(), ballot.payload(), ballot.participants());
-/// let voted = ballot.vote(ballot.cast().unwrap_or(Vote::Yes)).await?;
+/// let vote = match ballot.cast() {
+///     Some(before) => before,
+///     None if reserve(ballot.id(), ballot.payload()) => Vote::Yes, // a promise to apply it
+///     None => Vote::No,
+/// };
+/// let voted = ballot.vote(vote).await?;
 /// # Ok(())
 /// # }
 /// ```
@@ -36,11 +41,9 @@ pub struct Ballot {
 /// vote.
 ///
 /// ```no_run
-/// # async fn example(ballot: znode_recipes::Ballot) -> Result<(), znode_recipes::RecipeError> {
+/// # async fn example(voted: znode_recipes::Voted) -> Result<(), znode_recipes::RecipeError> {
 /// use std::time::Duration;
-/// use znode_recipes::{Vote, Voted};
 ///
-/// let voted: Voted = ballot.vote(Vote::Yes).await?;
 /// println!("{}: {:?}", voted.id(), voted.vote());
 /// let decided = voted.decision_within(Duration::from_secs(5)).await?;
 /// # Ok(())

@@ -33,22 +33,8 @@ use crate::support::retry::is_unreadable;
 /// with the unfinished transactions: in each new session, and with backoff after an error.
 /// It ends when the supervisor is closed, or after `InvalidPath`.
 ///
-/// This loop votes no, which decides at once. A participant that votes yes waits for the others,
-/// so it must handle its ballots [concurrently](crate::TwoPhaseCommit).
-///
-/// ```no_run
-/// # async fn example(client: znode::Client) -> Result<(), znode_recipes::RecipeError> {
-/// use znode_recipes::{Ballots, TwoPhaseCommit, Vote};
-///
-/// let orders = TwoPhaseCommit::new(&client, "/transactions/orders");
-/// let mut ballots: Ballots = orders.ballots("stock");
-/// while let Some(ballot) = ballots.recv().await {
-///     let voted = ballot?.vote(Vote::No).await?;
-///     voted.decision().await?.applied().await?;
-/// }
-/// # Ok(())
-/// # }
-/// ```
+/// A no decides at once, but a participant that votes yes waits for the others. So it must handle
+/// its ballots concurrently, as the example of [`TwoPhaseCommit`](crate::TwoPhaseCommit) does.
 #[must_use = "streams do nothing unless polled"]
 pub struct Ballots(pub(super) BoxStream<'static, Result<Ballot, RecipeError>>);
 

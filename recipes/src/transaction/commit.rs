@@ -157,8 +157,10 @@ impl TwoPhaseCommit {
     /// Proposes a transaction. Even if replies are lost, the transaction is created exactly once.
     /// When the method returns `Ok`, all nodes of the transaction exist.
     ///
-    /// `id` becomes the name of the transaction's node. The same id can be used again after this
-    /// node was deleted.
+    /// `id` becomes the name of the transaction's node. If the transaction is aborted, use a new id
+    /// for the next attempt. An id is accepted again once its node is deleted, but participants
+    /// that remember it would take the new transaction for the finished one. If you do not know the
+    /// decision, call [`recover`](Self::recover) instead of proposing again.
     ///
     /// A transaction has 1 to 1,000 participants. Their names have at most 64 KiB in total, and the
     /// payload has at most 512 KiB. There is also a limit of 1 MiB for the request that will store
@@ -198,23 +200,30 @@ impl TwoPhaseCommit {
     /// Use this method after the coordinator has crashed, in the restarted process or in another
     /// one. If the transaction is already decided, [`Proposal::outcome`] returns this decision.
     ///
+    /// Store each id before you propose it, and recover only your own ids. Once any coordinator has
+    /// seen a decision, the transaction can be deleted, and its own coordinator then gets `None`.
+    ///
     /// `None` means that the transaction was never proposed, that a coordinator has already seen
-    /// its decision, or that its [retention](Self::with_retention) has passed. So store the id
-    /// before you propose it: [`transactions`](Self::transactions) lists only unfinished
-    /// transactions.
+    /// its decision, or that its [retention](Self::with_retention) has passed. So it may have been
+    /// committed, which only the participants' own records show. Do not simply propose it again.
     ///
-    /// ```no_run
-    /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::RecipeError> {
-    /// use znode_recipes::TwoPhaseCommit;
+    /// ```
+    /// use znode_recipes::{Decision, RecipeError, TwoPhaseCommit};
     ///
-    /// let orders = TwoPhaseCommit::new(&client, "/transactions/orders");
-    /// for transaction in orders.transactions().await? {
-    ///     if let Some(proposal) = orders.recover(transaction.id()).await? {
-    ///         println!("{}: {}", proposal.id(), proposal.outcome().await?);
+    /// // `own_ids` are the ids that this coordinator has stored, and that have no stored decision.
+    /// async fn recover_orders(
+    ///     orders: &TwoPhaseCommit,
+    ///     own_ids: &[String],
+    ///     mut store_decision: impl FnMut(&str, Decision),
+    /// ) -> Result<(), RecipeError> {
+    ///     for id in own_ids {
+    ///         match orders.recover(id).await? {
+    ///             Some(proposal) => store_decision(id, proposal.outcome().await?),
+    ///             None => eprintln!("{id} may have been committed: ask its participants"),
+    ///         }
     ///     }
+    ///     Ok(())
     /// }
-    /// # Ok(())
-    /// # }
     /// ```
     ///
     /// # Errors
