@@ -113,6 +113,20 @@ fn code_below(folder: &Path) -> String {
     code
 }
 
+/// Returns the code of a file in this directory, between its heading and its tests.
+fn code_under_test(test: &str) -> String {
+    let text = page(&format!("tests/readme/{test}.rs")).text;
+    let (_heading, rest) = text.split_once("\n\n").unwrap();
+    let (code, _tests) = rest.split_once("\nmod tests").unwrap();
+    code.to_owned()
+}
+
+/// Returns the text of a source file's `///` comments.
+fn doc_comments(code: &str) -> String {
+    let lines = code.split_inclusive('\n').filter_map(|line| line.trim_start().strip_prefix("///"));
+    lines.map(|line| line.strip_prefix(' ').unwrap_or(line)).collect()
+}
+
 #[test]
 fn links_point_at_existing_files_and_headings() {
     for Page { name, text } in all_pages() {
@@ -214,10 +228,22 @@ fn explored_fence_is_that_of_the_tutorial() {
 #[test]
 fn deposit_and_worker_under_faults_are_those_of_the_topics() {
     for (topic, test) in [("transactions", "retried_deposit"), ("queues", "ordered_worker")] {
-        let text = page(&format!("tests/readme/{test}.rs")).text;
-        let (_heading, rest) = text.split_once("\n\n").unwrap();
-        let (code, _tests) = rest.split_once("\nmod tests").unwrap();
-        assert!(page(&format!("docs/{topic}.md")).text.contains(code), "{topic} lacks:\n{code}");
+        let code = code_under_test(test);
+        assert!(page(&format!("docs/{topic}.md")).text.contains(&code), "{topic} lacks:\n{code}");
+    }
+}
+
+/// rustdoc only compiles these examples, too.
+#[test]
+fn examples_under_faults_are_those_of_the_recipes() {
+    for (source, test) in [
+        ("leader/cold_standby", "finished_job"),
+        ("leader/events", "latch_events"),
+        ("transaction/commit", "recovered_orders"),
+    ] {
+        let documentation = doc_comments(&page(&format!("recipes/src/{source}.rs")).text);
+        let block = format!("```\n{}```", code_under_test(test));
+        assert!(documentation.contains(&block), "{source}.rs lacks:\n{block}");
     }
 }
 
