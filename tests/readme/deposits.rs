@@ -32,6 +32,7 @@ async fn deposit_whose_reply_is_lost_has_an_unknown_outcome() -> Result<(), Erro
     let error = deposit(&zk, "ada", 10).await.unwrap_err();
     let error = error.downcast_ref::<LockError>().ok_or("expected a LockError")?;
     assert_eq!(error.outcome(), Outcome::Unknown);
+    assert_eq!(server.lost_replies(), 1);
 
     // The deposit was executed all the same, and the lock is free again.
     deposit(&zk, "ada", 1).await?;
