@@ -31,8 +31,12 @@ const CHECKPOINT: &str = "checkpoint";
 /// so they cannot overwrite a newer checkpoint. It stays after the job is done, so give each input
 /// its own path.
 ///
+/// Only the checkpoint is fenced. A successor repeats the work since the last checkpoint, and a
+/// former instance can write late. So your database must [refuse repeated and late
+/// writes](znode::manual::checkpoints#a-row-can-be-imported-twice).
+///
 /// ```no_run
-/// # async fn import(row: u64) {}
+/// # async fn insert_unless_present(key: (u64, u64)) {}
 /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::LockError> {
 /// use std::ops::ControlFlow;
 /// use znode_recipes::HotStandby;
@@ -41,7 +45,8 @@ const CHECKPOINT: &str = "checkpoint";
 ///     .run(|shift| async move {
 ///         let saved = shift.checkpoint().and_then(|saved| saved.try_into().ok());
 ///         for row in saved.map_or(0, u64::from_be_bytes)..1000 {
-///             import(row).await;
+///             // The table has a unique index on this key.
+///             insert_unless_present((4711, row)).await;
 ///             if let Err(error) = shift.save((row + 1).to_be_bytes()).await {
 ///                 eprintln!("cannot save the checkpoint: {error}"); // rows may be repeated
 ///             }
