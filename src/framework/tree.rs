@@ -126,12 +126,10 @@ impl Client {
     /// no counters, so the numbers of deleted children can be used again; `znode export` has them.
     ///
     /// ```no_run
-    /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
-    /// use znode::{Client, Tree};
-    ///
-    /// let tree: Tree = client.export("/app").await?;
-    /// let elsewhere = Client::connect("zk9:2181").await?;
-    /// elsewhere.import("/app", &tree).await?;
+    /// # async fn example(old: znode::Client, new: znode::Client) -> Result<(), znode::Error> {
+    /// let tree = old.export("/app").await?;
+    /// let private = new.with_default_acl(vec![znode::Acl::creator_all()]);
+    /// private.import("/app", &tree).await?;
     /// # Ok(())
     /// # }
     /// ```
@@ -200,9 +198,13 @@ impl Client {
     /// parent must exist. This calls [`sync`](Self::sync), [`export`](Self::export) and
     /// [`import`](Self::import), so the copy has the writes that were confirmed before the call.
     ///
+    /// The copies get this client's default ACL, and not the ACLs of the originals. Unless you set
+    /// one, everybody can read and change them.
+    ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
-    /// client.copy_all("/app", "/app-before").await?;
+    /// let private = client.with_default_acl(vec![znode::Acl::creator_all()]);
+    /// private.copy_all("/app", "/app-before").await?;
     /// # Ok(())
     /// # }
     /// ```

@@ -51,14 +51,16 @@ impl Client {
 impl Supervisor {
     /// Returns a new handle to this supervisor, with `acl` as the default ACL. It applies to all
     /// nodes that are registered through the new handle, and to all nodes that the new handle's
-    /// [`client`](Self::client) creates. This is the same in every session.
+    /// [`client`](Self::client) creates. This is the same in every session. Other clients can still
+    /// delete and replace such a node, unless [its parent is
+    /// protected](crate::manual::production#protect-the-nodes-and-run-it).
     ///
     /// ```no_run
     /// # async fn example(supervisor: znode::Supervisor) -> Result<(), znode::Error> {
     /// use znode::Acl;
     ///
     /// let ours = supervisor.with_default_acl(vec![Acl::creator_all(), Acl::read_only()]);
-    /// let _here = ours.ephemeral("/billing/host-1", "10.0.0.1:8080")?; // others can only read it
+    /// let _here = ours.ephemeral("/billing/host-1", "10.0.0.1:8080")?;
     /// # Ok(())
     /// # }
     /// ```
