@@ -47,7 +47,9 @@ const BACKOFF_MAX: Duration = Duration::from_secs(1);
 ///     if is_open {
 ///         tx.create("/jobs/queue/job-", job, CreateMode::PersistentSequential);
 ///         tx.set("/jobs/newest", job);
-///         tx.delete("/jobs/idle");
+///         if tx.get("/jobs/idle").await?.is_some() {
+///             tx.delete("/jobs/idle");
+///         }
 ///     }
 ///     Ok(is_open)
 /// }

@@ -57,29 +57,16 @@ use crate::types::secret::Secret;
 /// # }
 /// ```
 ///
-/// The following example shows options that few applications need:
+/// This client prefers the server in its own zone, and logs slow requests:
 ///
 /// ```
 /// use std::time::Duration;
-/// use znode::{ConnectOptions, HostPort, ShuffledRing, TcpConnector, TextTap};
+/// use znode::{ConnectOptions, HostPort};
 ///
 /// let options = ConnectOptions::new()
-///     .connect_timeout(Duration::from_secs(3))
-///     .tick_time(Duration::from_secs(2))
-///     .connector(TcpConnector)
-///     .read_only(true)
-///     .seed(42)
-///     .slow_request(Duration::from_millis(100))
-///     .wire_tap(TextTap::stderr())
-///     .in_flight_max(100)
-///     .in_flight_bytes_max(1 << 20)
-///     .waiting_max(10_000)
-///     .request_len_max(4 << 20)
-///     .reconnect_jitter(Duration::from_millis(500));
-/// // Use one of these two options to change the order in which the client tries the servers:
-/// let near = options.clone().nearest_first([HostPort::new("zk-here", 2181)]);
-/// let ring = options.host_provider(ShuffledRing::new);
-/// # let _ = (near, ring);
+///     .nearest_first([HostPort::new("zk-here", 2181)])
+///     .slow_request(Duration::from_millis(100));
+/// # let _ = options;
 /// ```
 #[derive(Debug, Clone)]
 #[doc(alias("CuratorFrameworkFactory", "ZKClientConfig"))]

@@ -29,7 +29,8 @@ impl ConnectOptions {
     }
 
     /// Sets the [`HostProvider`] that chooses the server to which the client connects next. `make`
-    /// creates it from the list of servers and a seed.
+    /// creates it from the list of servers and a seed. Use either this option or
+    /// [`nearest_first`](Self::nearest_first).
     pub fn host_provider<P: HostProvider>(
         mut self,
         make: impl Fn(Vec<HostPort>, u64) -> P + Send + Sync + 'static,

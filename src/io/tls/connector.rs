@@ -26,9 +26,10 @@ use crate::io::transport::{Connecting, Connector, Resolving, Transport};
 ///
 /// ```no_run
 /// # fn example(tunnel: impl znode::Connector) -> Result<(), znode::TlsError> {
-/// use znode::{ConnectOptions, TlsConnector, TlsOptions};
+/// use znode::{ConnectOptions, KeyStore, TlsConnector, TlsOptions};
 ///
-/// let tls = TlsConnector::new(&TlsOptions::new())?.over(tunnel);
+/// let trust = TlsOptions::new().trust_store(KeyStore::file("ca.pem"));
+/// let tls = TlsConnector::new(&trust)?.over(tunnel);
 /// let options = ConnectOptions::new().connector(tls);
 /// # Ok(())
 /// # }
