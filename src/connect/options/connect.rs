@@ -188,8 +188,8 @@ impl ConnectOptions {
                         %session_id,
                         %chroot,
                         "the chroot of the connect string does not exist, so no node can be \
-                         created; create the chroot as a persistent node, or set \
-                         ConnectOptions::create_chroot"
+                         created; if its name is right, create the chroot as a persistent node, \
+                         or set ConnectOptions::create_chroot"
                     );
                 }
             });

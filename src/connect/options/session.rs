@@ -58,6 +58,10 @@ impl ConnectOptions {
     /// everything to everybody. Without this option, a missing chroot is logged as a warning, and
     /// creating nodes below it fails with [`NoNode`](crate::ErrorKind::NoNode).
     ///
+    /// A mistyped chroot is created, too, and its client then has [other
+    /// locks](crate::manual::recipes#change-a-locks-path) than the other instances. So in
+    /// production, create the chroot yourself.
+    ///
     /// An existing node is not changed. If it is a container, as Curator's namespace is, give it a
     /// persistent child, because the servers remove empty containers.
     ///
