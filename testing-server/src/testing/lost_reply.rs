@@ -18,13 +18,9 @@ use crate::io::reply_delay::DELAY_MAX;
 /// The server closes the connection instead of sending the reply. The reply to a refused request is
 /// never lost, since such a request changes nothing.
 ///
-/// ```
-/// use znode::proto::OpCode;
-/// use znode_testing::LostReply;
-///
-/// let next_write = LostReply::of_any_write();
-/// let third_item = LostReply::of(OpCode::Create).at("/queue/item-").after(2);
-/// ```
+/// A rule that matches no request loses nothing, so the test would pass without its fault.
+/// Therefore assert [`lost_replies`](TestingServer::lost_replies), as the example of
+/// [`lose_reply`](TestingServer::lose_reply) does.
 #[derive(Clone, PartialEq, Eq)]
 #[must_use = "pass it to `TestingServer::lose_reply`"]
 pub struct LostReply(LostReplyRule);
@@ -37,12 +33,16 @@ impl LostReply {
 
     /// Selects the reply to the next request with this operation. `Create`, `GetChildren` and
     /// `SetWatches` match every variant of their operation, since the client chooses the variant.
+    ///
+    /// Guarded writes, counters and queues send their writes as `Multi`, so `Create` and `SetData`
+    /// do not match them.
     pub fn of(op: OpCode) -> Self {
         Self(LostReplyRule { op: Some(op), path: None, skip_count: 0 })
     }
 
-    /// Matches only requests for this path. A transaction matches if one of its operations is for
-    /// this path. For a sequential node, give the requested path, without the sequence number.
+    /// Matches only requests for this path, which must include the client's chroot. A transaction
+    /// matches if one of its operations is for this path. For a sequential node, give the requested
+    /// path, without the sequence number.
     pub fn at(mut self, path: &str) -> Self {
         self.0.path = Some(path.as_bytes().into());
         self
@@ -90,6 +90,7 @@ impl TestingServer {
     /// server.lose_reply(LostReply::of(OpCode::Create).at("/order"));
     /// let lost = client.create("/order", b"1", CreateMode::Persistent).await.unwrap_err();
     /// assert_eq!(lost.outcome(), Outcome::Unknown);
+    /// assert_eq!(server.lost_replies(), 1);
     /// assert!(server.node("/order").await.is_some(), "it has happened");
     /// # Ok(())
     /// # }
