@@ -33,6 +33,9 @@ pub struct Attempt {
 /// called, the delays that `next` returns should grow, as a backoff. They should also grow if
 /// servers accept connections but do not confirm the session.
 ///
+/// Return only servers of the list that the provider was given. A server from [`HostPort::new`]
+/// means plain text, even if the connect string has `tls://`.
+///
 /// ```
 /// use std::time::Duration;
 /// use znode::{Attempt, ConnectOptions, HostPort, HostProvider};

@@ -96,6 +96,9 @@ pub struct Queue(pub(super) PerSession<SessionQueue>);
 impl Queue {
     /// Creates a handle for the queue at `path`, whose items are taken in the order in which they
     /// were put. The path is validated when it is first used.
+    ///
+    /// Avoid the path `/`, even in a chroot: such a queue keeps the parent of its claims among its
+    /// items.
     pub fn new(client: &Client, path: impl Into<String>) -> Self {
         Self::with_order(client, path.into(), Order::Put)
     }
@@ -110,6 +113,9 @@ impl Queue {
 
     /// Creates a handle for the queue at `path`, whose items can be taken when their
     /// [delay](crate::Item::with_delay) is over.
+    ///
+    /// Items without a delay come first, so a steady flow of them starves the items that are due.
+    /// To avoid that, give each such item a delay of zero instead.
     #[doc(alias = "DistributedDelayQueue")]
     pub fn delayed(client: &Client, path: impl Into<String>) -> Self {
         Self::with_order(client, path.into(), Order::Due)
@@ -158,7 +164,8 @@ impl Queue {
 
     /// Sets the capacity: [`put`](Self::put) waits while the queue has at least this many items,
     /// which gives producers backpressure. If several calls of `put` run at the same time, each can
-    /// exceed the capacity by one item.
+    /// exceed the capacity by one item. Producers that wait at a full queue continue in no
+    /// particular order.
     #[must_use]
     #[doc(alias = "maxItems")]
     #[doc(alias = "backpressure")]
