@@ -47,7 +47,7 @@ pub(super) enum Exemption {
     /// `docs/queues.md`: if the leader's clock is set, "running delays become shorter or longer by
     /// the difference".
     Clock,
-    /// `docs/znode-server.md`: after a restore, "restart the programs that use it". Processes that
+    /// `docs/operations.md`: before a restore, "Stop all programs". Processes that
     /// keep running instead only have to show the restored data in their next session.
     NoRestart,
     /// `docs/sessions.md`: "a late write to a name that is used again hits the successor", and a
