@@ -223,9 +223,25 @@ pub(super) async fn double_barrier(process: &Process) -> Option<()> {
 async fn until_too_few_members(process: &Process, size: usize) {
     process.until_ending().await;
     let inside = &process.run.observed.members_inside;
-    while !inside.is_empty() || member_count(process).is_none_or(|count| count >= size) {
+    loop {
+        let has_too_few = member_count(process).is_some_and(|count| count < size);
+        if has_too_few && (inside.is_empty() || has_lost_only_ready(process)) {
+            return;
+        }
         sleep(POLL).await; // virtual: the clock is paused
     }
+}
+
+/// Returns whether the operator has deleted the newest `ready` node, but not the whole barrier.
+/// `DoubleBarrier` says: "If `ready` is deleted while members are inside", "all wait for each
+/// other".
+fn has_lost_only_ready(process: &Process) -> bool {
+    let Some(history) = process.history() else { return false };
+    let path = server_path(STEPS);
+    let Some(last) = history.writes(&format!("{path}/ready")).last() else { return false };
+
+    let has_path = history.states_since(&path, last.zxid).all(|node| node.is_some());
+    process.run.is_exempt_if(Exemption::State, last.is_forced && has_path)
 }
 
 fn member_count(process: &Process) -> Option<usize> {
