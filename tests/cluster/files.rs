@@ -132,3 +132,27 @@ async fn a_server_with_a_damaged_file_refuses_to_start() {
     assert!(error.contains("currentEpoch") && error.contains("number of an epoch"), "{error}");
     create(&client, "/all-the-same").await;
 }
+
+/// The leader logs a write that no other server gets. As a follower, it must remove that write from
+/// its files, or its next start would apply it.
+#[tokio::test]
+async fn truncated_transaction_does_not_return_after_a_restart() {
+    let dir = TempDir::new().unwrap();
+    let cluster = cluster(&dir).await;
+    let old_leader = soon(cluster.leader()).await;
+    let others = followers(&cluster, 3).await;
+    let client = connect_to(&cluster, old_leader).await;
+    soon(cluster.await_converged()).await;
+
+    cluster.partition(&[old_leader], &others);
+    soon(client.create("/uncommitted", "", CreateMode::Persistent)).await.unwrap_err();
+    create(&connect_to(&cluster, others[0]).await, "/committed").await;
+    cluster.heal();
+    soon(cluster.await_converged()).await;
+
+    soon(cluster.stop(old_leader)).await;
+    soon(cluster.restart(old_leader)).await.unwrap();
+    let restarted = cluster.server(old_leader);
+    assert_eq!(restarted.node("/uncommitted").await, None);
+    assert!(restarted.node("/committed").await.is_some());
+}

@@ -141,3 +141,17 @@ async fn closing_a_session_through_a_follower_deletes_its_ephemeral_nodes() {
         assert!(cluster.server(id).sessions().await.is_empty(), "on {id}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn no_server_resumes_a_session_with_a_wrong_password() {
+    let cluster = cluster(3, 1).await;
+    let owner = soon(cluster.connect()).await.unwrap();
+    soon(cluster.await_converged()).await;
+    for id in cluster.ids() {
+        let ticket = SessionTicket::from_parts(owner.session_id(), vec![7; 16], Zxid::ZERO);
+        let options = ConnectOptions::new().connector(cluster.connector()).resume(ticket);
+        let error = soon(options.connect(&cluster.server(id).connect_string())).await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::SessionExpired, "server {id}");
+    }
+    soon(owner.create("/still-ours", "", CreateMode::Ephemeral)).await.unwrap();
+}

@@ -109,10 +109,22 @@ fn failed_read_sets_no_watch() {
 /// restored, even if the connection breaks before.
 #[test]
 fn interrupted_restoration_of_watches_misses_no_change() {
+    interrupt_restoration(Want::Data);
+}
+
+/// Batches with a persistent watch are another type of request.
+#[test]
+fn interrupted_restoration_beside_persistent_watches_misses_no_change() {
+    interrupt_restoration(Want::Persistent);
+}
+
+/// Half of the watches are data watches, and the others of this kind.
+fn interrupt_restoration(other_kind: Want) {
     let mut pair = Pair::connected();
     for watcher in 1..=300u32 {
         let path = format!("/{watcher:0>1000}");
-        pair.watch(u64::from(watcher), &path, Want::Data, "r");
+        let want = if watcher.is_multiple_of(2) { Want::Data } else { other_kind };
+        pair.watch(u64::from(watcher), &path, want, "r");
         pair.reply(i32::try_from(watcher).unwrap(), 5, ErrorCode::Ok);
     }
     for _ in 0..2 {
@@ -123,8 +135,11 @@ fn interrupted_restoration_of_watches_misses_no_change() {
             let restored: SetWatchesRequest<'_> = Decoder::new(&frame[8..]).read().unwrap();
             assert_eq!(restored.relative_zxid, Zxid(5));
         }
-        let xid = pair.session.pending.front_xid().unwrap();
-        pair.reply(xid, 9, ErrorCode::Ok);
+        // The last of the three batches gets no reply.
+        for _ in 0..2 {
+            let xid = pair.session.pending.front_xid().unwrap();
+            pair.reply(xid, 9, ErrorCode::Ok);
+        }
     }
 }
 

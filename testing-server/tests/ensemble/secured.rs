@@ -5,14 +5,12 @@ use std::time::Instant;
 use std::{fs, process};
 
 use tempfile::TempDir;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use znode_tests::support::pki::{Authority, BRIEF, Identity, Validity, replacements};
 
 use crate::judge::agree;
 use crate::load::Load;
 use crate::mixed::FIXED;
-use crate::processes::{Ensemble, Kind, Member, soon, turn, until};
+use crate::processes::{Ensemble, Kind, Member, turn, until};
 
 /// A temporary directory for keys and certificates.
 struct KeyFiles(TempDir);
@@ -72,19 +70,28 @@ async fn our_servers_accept_only_tls_connections_from_other_servers() {
     let keys = directory.identity("keys.pem", &authority, "127.0.0.1");
     let mut lines = stores(&keys, &directory.put("trusted.pem", &authority.pem));
     lines.push("sslQuorum=true".to_owned());
-    let ensemble = start(&[Kind::Ours; 3], &lines).await;
-    // Servers do not reply to plain text.
-    for member in &ensemble.members {
-        for number in 1..=3 {
-            let (_, election) = member.peer_ports(number);
-            let mut stream = soon(TcpStream::connect(election)).await.unwrap();
-            stream.write_all(&(-65_536_i64).to_be_bytes()).await.unwrap();
-            let mut reply = Vec::new();
-            // There may be a TLS alert before the end.
-            let _ = soon(stream.read_to_end(&mut reply)).await;
-            assert!(reply.len() < 16, "{reply:?}");
-        }
-    }
+    let mut ensemble = start(&[Kind::Ours; 3], &lines).await;
+
+    // The server with the highest id opens the connections of an election.
+    let third = ensemble.member(3);
+    third.stop().await;
+    third.rewrite(|config| config.replace("sslQuorum=true", "sslQuorum=false"));
+    third.start();
+    let address = third.address.clone();
+    let log = ensemble.member(1).log();
+    until(async || {
+        let reply = crate::words::ask(&address, "srvr").await.unwrap_or_default();
+        assert!(!reply.contains("Mode:"), "a server has joined in plain text");
+        let refusal = "TLS handshake failed on the quorum or election port";
+        fs::read_to_string(&log).unwrap().contains(refusal).then_some(())
+    })
+    .await;
+
+    let third = ensemble.member(3);
+    third.kill();
+    third.rewrite(|config| config.replace("sslQuorum=false", "sslQuorum=true"));
+    third.start();
+    ensemble.all_serve().await;
     serve(ensemble).await;
 }
 

@@ -1,14 +1,18 @@
 //! Work that another instance continues from the latest checkpoint when an instance fails.
 
 use std::ops::ControlFlow;
+use std::pin::pin;
+use std::time::Duration;
 
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::time::timeout;
 use znode::proto::OpCode;
 use znode::{
     Acl, Client, ConnectOptions, CreateMode, ErrorKind, Perms, State, Version, WatcherType,
 };
 use znode_recipes::{ColdStandby, HotStandby, LeaderSelector, LockErrorKind, LostReason, Shift};
-use znode_tests::support::{Capture, Task, spawn};
+use znode_testing::TestingServer;
+use znode_tests::support::{Capture, Task, connect_wired, disconnect, spawn};
 
 use crate::fixture::{Fixture, Wire, delete, drop_at, soon, state_is, supervise};
 
@@ -405,4 +409,39 @@ async fn job_can_be_at_the_root() {
         soon(saving).await.unwrap().unwrap();
         assert_eq!(soon(client.get_data("/checkpoint")).await.unwrap().0, path);
     }
+}
+
+/// A server sends no event for what a persistent watch has missed.
+#[tokio::test(start_paused = true)]
+async fn cold_standby_takes_a_job_that_became_free_while_it_was_disconnected() {
+    let server = TestingServer::start().await.unwrap();
+    let holder = server.connect().await.unwrap();
+    let (mut shifts, _task) = instance(&holder, "first");
+    soon(shifts.recv()).await.unwrap();
+
+    let (client, wire) = connect_wired(&server).await;
+    let standby = ColdStandby::new(&client, "/jobs");
+    let mut running = pin!(standby.run(async |shift| ControlFlow::Break(shift.path().to_owned())));
+    assert!(timeout(Duration::from_secs(1), &mut running).await.is_err());
+
+    disconnect(&client, &wire).await;
+    holder.close().await.unwrap();
+    wire.admit();
+    assert_eq!(soon(running).await.unwrap(), JOB);
+}
+
+#[tokio::test]
+async fn unreadable_checkpoint_does_not_start_the_job_from_nothing() {
+    let fixture = Fixture::start().await;
+    let client = fixture.connect().await;
+    let standby = HotStandby::new(&client, JOB);
+    soon(standby.run(async |shift| ControlFlow::Break(shift.save("7").await)))
+        .await
+        .unwrap()
+        .unwrap();
+    let write_only = [Acl::new(Perms::WRITE, "world", "anyone").unwrap()];
+    soon(client.set_acl(&format!("{JOB}/checkpoint"), &write_only, Version::ANY)).await.unwrap();
+
+    let error = soon(standby.run(async |_| ControlFlow::Break(()))).await.unwrap_err();
+    assert_eq!(error.client_error().unwrap().kind(), ErrorKind::NoAuth);
 }

@@ -8,7 +8,8 @@ use futures::future::join_all;
 use znode::proto::OpCode;
 use znode::{Acl, Client, ConnectOptions, CreateMode, ErrorKind, Outcome, Perms, State, Version};
 use znode_recipes::{Decision, RecipeError, RecipeErrorKind, TwoPhaseCommit, Vote};
-use znode_tests::support::{Capture, Task, spawn};
+use znode_testing::TestingServer;
+use znode_tests::support::{Capture, Task, connect_wired, spawn};
 
 use crate::fixture::{Fixture, Wire, is_pending, reach, soon};
 use crate::transaction::{
@@ -360,4 +361,30 @@ async fn transaction_calls_fail_when_the_session_ends() {
     // Another client can finish the transaction.
     let recovered = soon(orders(&other).recover("4711")).await.unwrap().unwrap();
     assert!(!soon(recovered.abort()).await.unwrap().is_committed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn stalled_participant_does_not_hear_the_decision_of_a_later_transaction_with_the_same_id() {
+    let server = TestingServer::start().await.unwrap();
+    let client = server.connect().await.unwrap();
+    let (stalled, wire) = connect_wired(&server).await;
+    let first = propose_without_retention(&client, "order").await;
+    let voted = vote(&stalled, "stock", Vote::Yes).await;
+    let mut waiting = spawn(async move { voted.decision().await });
+    assert!(tokio::time::timeout(Duration::from_millis(100), &mut waiting).await.is_err());
+
+    // The transaction is aborted, and another instance of the participant finishes it.
+    wire.stall();
+    apply(&vote(&client, "payments", Vote::No).await).await;
+    assert!(!finish(&client, "stock").await.unwrap().is_committed());
+    let (_, deleted) = client.exists_watched(&format!("{PATH}/order")).await.unwrap();
+    drop(first);
+    soon(deleted).await.unwrap();
+
+    let second = propose(&client, "order").await;
+    let _votes = join_all(BOTH.map(|name| vote(&client, name, Vote::Yes))).await;
+    assert!(soon(second.outcome()).await.unwrap().is_committed());
+
+    wire.resume();
+    assert_eq!(soon(waiting).await.unwrap().unwrap_err().kind(), RecipeErrorKind::Lost);
 }
