@@ -127,6 +127,7 @@ impl Client {
     ///
     /// ```no_run
     /// # async fn example(old: znode::Client, new: znode::Client) -> Result<(), znode::Error> {
+    /// old.sync("/app").await?; // or the export can lack the newest writes
     /// let tree = old.export("/app").await?;
     /// let private = new.with_default_acl(vec![znode::Acl::creator_all()]);
     /// private.import("/app", &tree).await?;
