@@ -48,8 +48,9 @@ pub enum GuardState {
 }
 
 /// A stream of the states of a lock; see [`Guard::states`](crate::Guard::states). The manual says
-/// [what a holder may do](znode::manual::strict_locks#what-a-guard-knows) in each state. To stop
-/// work when the lock is lost, use [`Guard::run`](crate::Guard::run).
+/// [what a holder may do](znode::manual::strict_locks#what-a-guard-knows) in each state. Unless
+/// the guard is strict, [renew](crate::Guard::renew) its deadline before each unfenced step. To
+/// stop work when the lock is lost, use [`Guard::run`](crate::Guard::run).
 #[must_use = "streams do nothing unless polled"]
 pub struct GuardStates {
     validity: Validity,

@@ -295,7 +295,8 @@ impl LeaderSelector {
     /// it the [`Term`]: no other instance follows a [strict](LockOptions::strict) leader before all
     /// clones of its `Term` were dropped, or its deadline has passed. That holds under the
     /// [conditions of strict locks](znode::manual::strict_locks#the-guarantee-and-its-conditions),
-    /// and only if you do not close the client or its supervisor meanwhile.
+    /// and only if you do not close the client or its supervisor meanwhile. Work that returns
+    /// releases the leadership immediately, so it must first wait for its threads.
     ///
     /// # Panics
     /// If the work panics.
