@@ -386,6 +386,12 @@ pub(super) fn attempts(item: &Stat) -> u32 {
     u32::try_from(claims.saturating_sub(undelivered)).unwrap_or(0).max(1)
 }
 
+/// Returns whether an item has counted any claim. If an operator deletes the queue, a new item can
+/// get the name of a claimed one. It counts nothing while the old claim exists.
+fn was_claimed(item: &Stat) -> bool {
+    item.cversion != 0
+}
+
 /// Raises the version of an item by one if `claim` was created.
 async fn undo_attempt(client: &Client, claim: &OwnedNode, item: &str) -> Result<(), Error> {
     if !claim.exists().await? {
@@ -397,7 +403,7 @@ async fn undo_attempt(client: &Client, claim: &OwnedNode, item: &str) -> Result<
     let first_mzxid = OnceLock::new();
     let write = || async {
         let (data, stat) = client.get_data(item).await?;
-        if *first_mzxid.get_or_init(|| stat.mzxid) == stat.mzxid {
+        if was_claimed(&stat) && *first_mzxid.get_or_init(|| stat.mzxid) == stat.mzxid {
             client.set_data(item, &data, stat.version).await?;
         }
         Ok(())
@@ -420,7 +426,7 @@ fn undo_late_attempt(item: &str) -> CleanupOp {
         let item = Arc::clone(&item);
         async move {
             let (data, stat) = client.retry_idempotent(|| client.get_data(&item)).await.ok()?;
-            Some(Op::set_data(&*item, data, stat.version))
+            was_claimed(&stat).then(|| Op::set_data(&*item, data, stat.version))
         }
     })
 }

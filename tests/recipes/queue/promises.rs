@@ -191,6 +191,33 @@ async fn cancelled_take_costs_an_item_no_attempt() {
     assert_eq!(dead.item_count().await.unwrap(), 0);
 }
 
+/// An operator deletes the queue during the call, and the next item gets the same name.
+#[tokio::test(start_paused = true)]
+async fn cancelled_take_gives_no_further_attempt_to_a_new_item_with_the_same_name() {
+    let server = TestingServer::start().await.unwrap();
+    let (worker, operator) = (server.connect().await.unwrap(), server.connect().await.unwrap());
+    let mut claims = 0;
+    for steps in 1..ROUND_TRIPS_MAX {
+        let path = format!("/jobs-{steps}");
+        let (slow, queue) = (Queue::new(&worker, &path), Queue::new(&operator, &path));
+        queue.put("old").await.unwrap();
+        let mut stalled = Box::pin(slow.take());
+        if advance(&mut stalled, steps).await.is_some() {
+            continue;
+        }
+        let claim = format!("{path}-locks/queue-0000000000");
+        claims += usize::from(operator.exists(&claim).await.unwrap().is_some());
+
+        operator.delete_all(&path).await.unwrap();
+        queue.put("new").await.unwrap();
+        drop(stalled);
+
+        queue.take().await.unwrap().nack().await.unwrap();
+        assert_eq!(queue.take().await.unwrap().attempts(), 2, "after {steps} steps");
+    }
+    assert!(claims > 0);
+}
+
 #[tokio::test(start_paused = true)]
 async fn worker_that_selects_over_two_queues_makes_no_dead_letters() {
     let server = TestingServer::start().await.unwrap();

@@ -172,6 +172,25 @@ async fn late_claim_neither_keeps_its_item_nor_counts_as_an_attempt() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn late_claim_gives_no_further_attempt_to_a_new_item_with_the_same_name() {
+    let (run, _cluster) = start().await;
+    let other = Queue::new(&run.observer, "/a/queue");
+    other.put("old").await.unwrap();
+    run.relay.freeze_after(0);
+    let delivery = Queue::new(&run.client, "/a/queue").take().await.unwrap();
+    delivery.nack_after(Duration::ZERO).await.unwrap();
+    assert!(run.thaw().await);
+
+    run.observer.delete_all("/a/queue").await.unwrap();
+    other.put("new").await.unwrap();
+    let late_claim = run.observer.exists("/a/queue-locks/queue-0000000000").await.unwrap();
+    assert!(late_claim.is_some());
+
+    other.take().await.unwrap().nack().await.unwrap();
+    assert_eq!(other.take().await.unwrap().attempts(), 2);
+}
+
+#[tokio::test(start_paused = true)]
 async fn member_that_has_joined_again_keeps_its_node() {
     let (run, _cluster) = start().await;
     let group = Group::new(&run.client, "/a");
