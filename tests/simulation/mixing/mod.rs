@@ -170,6 +170,8 @@ struct Observations {
     transactions: Mutex<transactions::Observations>,
     /// The members of the double barrier that are inside or leaving.
     members_inside: Unfinished,
+    /// The users of queues that put items, but take none.
+    producers_without_workers: Unfinished,
     /// The members of the partitioner that do not have exactly their parts.
     unsettled_shares: Unfinished,
 }

@@ -73,15 +73,20 @@ pub(super) async fn queue(process: &Process, subpath: &'static str) -> Option<()
             && nodes.iter().all(|node| items::item_index(&text(node)).is_none())
     };
 
+    // A slow producer may begin a put after the queue was drained, so the only worker leaves last.
+    let producers = &process.run.observed.producers_without_workers;
+    let _producer = (workers == 0).then(|| producers.add());
+    let is_over =
+        |committed: &Committed<'_>| is_drained(committed) && (workers == 0 || producers.is_empty());
+
     loop {
         let user = QueueUser::new(process, subpath);
         let consume = async {
             if workers == 0 {
-                HandleScope::new(process, "no worker takes an item").until_over(is_drained).await;
+                HandleScope::new(process, "no worker takes an item").until_over(is_over).await;
                 return;
             }
-            join_all((0..workers).map(async |_| user.for_worker().consume(&is_drained).await))
-                .await;
+            join_all((0..workers).map(async |_| user.for_worker().consume(&is_over).await)).await;
         };
         tokio::select! {
             biased;
@@ -89,8 +94,7 @@ pub(super) async fn queue(process: &Process, subpath: &'static str) -> Option<()
             () = user.produce() => {}
         }
 
-        if !process.is_ending()
-            || process.committed().is_some_and(|committed| is_drained(&committed))
+        if !process.is_ending() || process.committed().is_some_and(|committed| is_over(&committed))
         {
             return Some(());
         }
@@ -294,7 +298,7 @@ impl QueueUser {
 /// The worker.
 impl QueueUser {
     /// Takes items and works on them, until the process leaves or the session of the handle ends.
-    async fn consume(&self, is_drained: &(impl Fn(&Committed<'_>) -> bool + Sync)) {
+    async fn consume(&self, is_over: &(impl Fn(&Committed<'_>) -> bool + Sync)) {
         let process = &self.process;
         let mut scope = HandleScope::new(process, "no worker takes an item");
         scope.client = self.client.clone();
@@ -321,7 +325,7 @@ impl QueueUser {
             };
             let taken = tokio::select! {
                 biased;
-                () = scope.until_over(is_drained) => break,
+                () = scope.until_over(is_over) => break,
                 taken = take => taken,
             };
 
@@ -351,8 +355,9 @@ impl QueueUser {
                     sleep(POLL).await; // virtual: the clock is paused
                     if stream.is_some() {
                         // Without a supervisor, a stream ends after its first error.
-                        let has_ended =
-                            matches!(taken, Err(Effect::NotApplied)) && !scope.is_supervised;
+                        // An unknown outcome looks like a dropped call, so the next call shows it.
+                        let has_ended = matches!(taken, Ok(None) | Err(Effect::NotApplied))
+                            && !scope.is_supervised;
                         if !has_ended {
                             // The stream may be in the middle of a take, so `start` stays.
                             continue;
