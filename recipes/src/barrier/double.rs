@@ -63,6 +63,10 @@ use crate::support::per_session::{PerSession, SessionState};
 /// and a kazoo member passes alone.
 ///
 /// # Limits
+/// Beside Curator, use a new path for each round. Curator's `leave` also waits for members that
+/// have arrived for the next round, while those wait for it. So a loop at one path soon hangs, even
+/// without a fault.
+///
 /// A member that is restarted, or that exceeds the count, can enter a round that others have
 /// already left. If such a latecomer crashes, `ready` can stay until the end of the next round, and
 /// a Curator member then enters that round early.
@@ -75,6 +79,9 @@ use crate::support::per_session::{PerSession, SessionState};
 ///   whenever they leave.
 /// - There are more members than the count. If one stalls just before it deletes `ready`, and the
 ///   next round begins without it, it deletes that round's node.
+///
+/// After a timeout of `enter_timeout`, pause for a random time of up to twice that timeout. Members
+/// that return immediately can keep a member of Curator or kazoo from leaving.
 ///
 /// If an operator deletes the barrier's path, the members inside leave without waiting for each
 /// other. Beside kazoo, that can also happen to a member whose own node was deleted. A member that
