@@ -128,8 +128,8 @@ pub fn pair_count() -> usize {
     crate::support::scaled(1_usize).saturating_sub(EXHAUSTIVE_SCALE)
 }
 
-/// Returns the distance between the steps at which a test disturbs a use, one step in each run. The
-/// large form of such a test tries each step.
+/// Returns the distance between the rows of a table that a test tries, or between the steps at
+/// which it disturbs a use. The large form of such a test tries each one.
 pub fn stride() -> usize {
     crate::support::size(3, 1)
 }

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 use znode::{Client, ConnectOptions, State};
 use znode_recipes::{LockErrorKind, Partitioner, RecipeError, TwoPhaseCommit, Vote};
 use znode_testing::{Fault, World};
-use znode_tests::catalogue::{Failure, Rest, USES, Use, sampled};
+use znode_tests::catalogue::{Failure, Rest, USES, Use, sampled, stride};
 
 use self::checks::Check;
 use crate::{SECOND, simulation};
@@ -198,7 +198,7 @@ fn path_and_checks(used: Use) -> (&'static str, &'static [Check]) {
 /// Explores one half of the catalogue, so that two threads can share the work.
 fn explore_uses(half: usize) {
     let uses = USES.iter().skip(half).step_by(2);
-    for it in uses.filter(|it| is_selected("ZNODE_TEST_USE", it.name)) {
+    for it in uses.filter(|it| is_selected("ZNODE_TEST_USE", it.name)).step_by(stride()) {
         println!("ZNODE_TEST_USE={}", it.name);
         let (path, checks) = path_and_checks(*it);
         explore(checks, move |client, _| it.run(&client, path));

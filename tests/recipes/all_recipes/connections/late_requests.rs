@@ -301,9 +301,10 @@ async fn with_each_write_late(
 
 async fn check_catalogue(ensemble: &Ensemble, addresses: Addresses, thaw: Thaw) {
     let check = |it: &Use| with_each_write_late(ensemble.clone(), *it, addresses, thaw);
-    let results = join_all(USES.iter().map(check).map(tokio::spawn)).await;
+    let uses = USES.iter().skip(thaw as usize % stride()).step_by(stride());
+    let results = join_all(uses.clone().map(check).map(tokio::spawn)).await;
     let mut all = Findings::default();
-    for (it, findings) in USES.iter().zip(results) {
+    for (it, findings) in uses.clone().zip(results) {
         let Ok(Findings { late, failed, wrong }) = findings else {
             all.wrong.push(format!("{it} has panicked"));
             continue;
@@ -313,7 +314,7 @@ async fn check_catalogue(ensemble: &Ensemble, addresses: Addresses, thaw: Thaw) 
         all.wrong.extend(wrong);
     }
     assert!(all.wrong.is_empty(), "\n{}", all.wrong.join("\n"));
-    assert!(all.late > USES.len(), "only {} writes were late", all.late);
+    assert!(all.late > uses.len(), "only {} writes were late", all.late);
 }
 
 #[tokio::test(start_paused = true)]

@@ -135,12 +135,13 @@ async fn check(rows: &[Row], find_mistake: fn(&Run) -> Option<&'static str>) {
 
 async fn run_with_each_fault(row: &Row, is_supervised: bool) -> Vec<Run> {
     let points = [CutPoint::BeforeReply, CutPoint::AfterReply, CutPoint::BeforeArrival];
+    let sequels = [Sequel::Expiry, Sequel::Reconnect, Sequel::Close, Sequel::Denial];
 
     let mut runs = Vec::new();
     for request in 0..REQUESTS_MAX {
         let runs_before = runs.len();
         for &point in &points[..size(2, 3)] {
-            for sequel in [Sequel::Reconnect, Sequel::Expiry, Sequel::Close, Sequel::Denial] {
+            for &sequel in &sequels[..size(1, 4)] {
                 let fault = Fault { request, point, sequel };
                 let Some(run) = run(row, is_supervised, fault).await else { break };
                 runs.push(run);

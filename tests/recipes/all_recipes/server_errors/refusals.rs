@@ -16,6 +16,7 @@ use znode::{
     Version,
 };
 use znode_testing::{ClusterSpec, Fault, InstanceSpec, Simulation, World};
+use znode_tests::catalogue::stride;
 use znode_tests::support::spawn;
 
 use calls::{At, Call};
@@ -243,7 +244,8 @@ async fn call_all(world: World, refusal: Refusal) -> Vec<String> {
     let other =
         world.connect_with(ConnectOptions::new().session_timeout(600 * SECOND)).await.unwrap();
     let mut cases = Vec::new();
-    for call in calls::all() {
+    // The samples of different refusals begin at different calls, so that each call is in some.
+    for call in calls::all().into_iter().skip(refusal as usize % stride()).step_by(stride()) {
         let link = cases.len() + 1;
         let chroot = format!("{HOME}/{link}");
         other.ensure_path(&chroot, Parents::Persistent).await.unwrap();

@@ -15,7 +15,7 @@ use futures::future::{FutureExt, LocalBoxFuture, maybe_done};
 use tokio::time::{sleep, timeout};
 use znode::Client;
 use znode_testing::{ClusterSpec, InstanceSpec, Simulation};
-use znode_tests::catalogue::{Failure, assert_covers};
+use znode_tests::catalogue::{Failure, assert_covers, stride};
 
 /// A call that is not woken for this time waits for something. It is shorter than the time after
 /// which a transaction is aborted.
@@ -194,7 +194,7 @@ fn blocking_polls(row: &'static Row) -> Vec<usize> {
 #[test]
 fn parked_calls_block_only_those_that_want_what_they_keep() {
     let mut violations = Vec::new();
-    for row @ Row { name, keeps, .. } in ROWS {
+    for row @ Row { name, keeps, .. } in ROWS.iter().step_by(stride()) {
         print!("{name} blocks after these polls: ");
         let polls = blocking_polls(row);
         println!("{polls:?}");
