@@ -8,7 +8,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::timeout;
 use znode::proto::OpCode;
 use znode::{
-    Acl, Client, ConnectOptions, CreateMode, ErrorKind, Perms, State, Version, WatcherType,
+    Acl, Client, ConnectOptions, CreateMode, ErrorKind, Parents, Perms, State, Version, WatcherType,
 };
 use znode_recipes::{ColdStandby, HotStandby, LeaderSelector, LockErrorKind, LostReason, Shift};
 use znode_testing::TestingServer;
@@ -416,6 +416,8 @@ async fn job_can_be_at_the_root() {
 async fn cold_standby_takes_a_job_that_became_free_while_it_was_disconnected() {
     let server = TestingServer::start().await.unwrap();
     let holder = server.connect().await.unwrap();
+    // The server would delete an empty container later, and that event would wake the standby.
+    holder.ensure_path(&format!("{JOB}/instances"), Parents::Persistent).await.unwrap();
     let (mut shifts, _task) = instance(&holder, "first");
     soon(shifts.recv()).await.unwrap();
 
