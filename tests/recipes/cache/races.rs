@@ -1,12 +1,14 @@
 //! Caches at their limits: the largest number of nodes, callers that wait, and the end of a
 //! runtime.
 
+use std::sync::{Mutex, mpsc};
 use std::time::Duration;
 
 use futures::{FutureExt, StreamExt};
 use tokio::runtime::Builder;
+use tokio::task::block_in_place;
 use tokio::time::Instant;
-use znode::{Client, ConnectOptions, CreateMode, State, Version, Zxid};
+use znode::{Client, ConnectOptions, CreateMode, Op, State, Version, Zxid};
 use znode_recipes::{Cache, CacheChange, RecipeErrorKind};
 use znode_testing::TestingServer;
 use znode_tests::support::Capture;
@@ -44,6 +46,7 @@ async fn a_cache_can_contain_exactly_as_many_nodes_as_its_limit_allows() {
     assert!(matches!(soon(changes.next()).await, Some(Ok(CacheChange::Created(_)))));
     let error = soon(changes.next()).await.unwrap().unwrap_err();
     assert_eq!(error.kind(), RecipeErrorKind::Exhausted);
+    assert!(!children.is_current(), "the cache no longer follows changes");
 }
 
 /// A program that only calls `get` gets no error.
@@ -143,4 +146,34 @@ async fn a_cache_finds_the_children_of_an_awaited_node_after_a_reconnect() {
     soon(created).await.unwrap();
     while !matches!(soon(changes.next()).await.unwrap().unwrap(), CacheChange::Resynced) {}
     assert_eq!(cache.nodes().len(), 4);
+}
+
+/// A slow filter blocks the cache's task, while more events arrive than its watch can keep.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn cache_that_falls_behind_its_watch_misses_no_node() {
+    const EVENTS_KEPT: usize = 10_000;
+    const BUSY: &str = "/cached/busy";
+
+    let server = TestingServer::start().await.unwrap();
+    let client = server.connect().await.unwrap();
+    make(&client, &[ROOT]).await;
+    let (unblock, blocked) = mpsc::channel::<()>();
+    let blocked = Mutex::new(Some(blocked));
+    let builder = Cache::tree(&client, ROOT).accept_child(move |path| {
+        if let Some(blocked) = blocked.lock().unwrap().take() {
+            _ = block_in_place(|| blocked.recv());
+        }
+        path != BUSY
+    });
+    let cache = soon(builder.start()).await.unwrap();
+    let mut changes = cache.changes();
+
+    make(&client, &[BUSY, "/cached/early"]).await;
+    let writes = vec![Op::set_data(BUSY, "", Version::ANY); EVENTS_KEPT];
+    soon(client.multi(writes)).await.unwrap();
+    make(&client, &["/cached/late"]).await;
+    drop(unblock);
+
+    while !matches!(soon(changes.next()).await.unwrap().unwrap(), CacheChange::Resynced) {}
+    assert!(cache.get("/cached/early").is_some() && cache.get("/cached/late").is_some());
 }

@@ -348,3 +348,16 @@ async fn cache_replaces_its_nodes_if_the_ensemble_has_lost_its_data() {
     let node = cache.get_at_least(ROOT, written).await.unwrap().unwrap();
     assert_eq!(*node.data, *b"newer");
 }
+
+#[tokio::test]
+async fn wait_for_a_transaction_that_does_not_exist_fails_in_the_next_session() {
+    let fixture = Fixture::ignoring_stalls().await;
+    let (supervisor, wire) = supervise(&fixture, short()).await;
+    let cache = start(Cache::supervised_node(&supervisor, ROOT)).await;
+    expire(&supervisor.client(), &wire).await;
+    let mut waiting = pin!(cache.get_at_least(ROOT, Zxid(i64::MAX)));
+    assert!(is_pending(&mut waiting));
+
+    wire.admit();
+    assert_eq!(soon(waiting).await.unwrap_err().kind(), RecipeErrorKind::InvalidArgument);
+}

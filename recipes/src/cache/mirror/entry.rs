@@ -220,4 +220,15 @@ mod tests {
         let Packed(packed) = Packed::new(&stat, &[7; 100]);
         assert!(packed.len() < 100 + Stat::LEN / 3, "{}", packed.len());
     }
+
+    #[test]
+    fn entry_returns_its_node_whether_or_not_it_is_packed() {
+        for len in [UNPACKED_LEN_MIN - 1, UNPACKED_LEN_MIN] {
+            let stat = Stat { data_length: len.try_into().unwrap(), ..Stat::default() };
+            let node = Arc::new(CachedNode { path: "/r".into(), stat, data: vec![7; len].into() });
+            let entry = CacheEntry::new(&node);
+            assert_eq!(entry.stat(), Some(stat));
+            assert_eq!(entry.node(&node.path), Some(node));
+        }
+    }
 }

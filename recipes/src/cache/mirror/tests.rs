@@ -10,6 +10,7 @@ use znode::{Version, Zxid};
 
 use super::*;
 
+mod races;
 mod sessions;
 
 /// The length of data that is too long to be read together with its metadata.
