@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test and names its line")]
 
 mod fixture;
+mod race;
 
 mod all_recipes;
 mod any_thread;

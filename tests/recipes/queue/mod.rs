@@ -3,6 +3,7 @@
 mod emptied;
 mod failures;
 mod growth;
+mod interference;
 mod order;
 mod past;
 mod promises;
