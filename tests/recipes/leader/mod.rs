@@ -1,6 +1,7 @@
 //! Elections: the leader, its successor, and how other clients learn of them.
 
 mod job;
+mod races;
 mod standby;
 mod stop_signal;
 
