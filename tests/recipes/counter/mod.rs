@@ -2,6 +2,7 @@
 //! are lost.
 
 mod combined;
+mod races;
 mod slow_closures;
 mod turns;
 mod unpolled;

@@ -222,3 +222,41 @@ fn handle_that_is_dropped_while_it_waits_for_a_turn_leaves_no_child() {
         assert!(matches!(&children[..], [name] if turn.path.ends_with(name)), "{children:?}");
     });
 }
+
+async fn create_turns(client: &Client, count: usize) {
+    let prefix = format!("{COUNTER}/crashed-turn-");
+    for _ in 0..count {
+        client.create(&prefix, "", CreateMode::EphemeralSequential).await.unwrap();
+    }
+}
+
+#[test]
+fn delays_for_the_turns_of_many_crashed_clients_do_not_add_up() {
+    simulation().run(|world| async move {
+        let [ours, crashed] = connect(&world, [NEAR, Duration::ZERO]).await;
+        let counter = counter(&ours);
+        counter.set(0).await.unwrap();
+        create_turns(&crashed, 20).await;
+        timeout(5 * SECOND, add_for(SECOND, 1, &counter)).await.unwrap();
+    });
+}
+
+/// The turns below the new node have lower numbers than the near client's last one.
+#[test]
+fn far_client_gets_its_turn_after_the_node_was_recreated() {
+    simulation().run(|world| async move {
+        let [near, far, operator] = connect(&world, [NEAR, FAR, Duration::ZERO]).await;
+        let (near, far) = (counter(&near), counter(&far));
+        near.set(0).await.unwrap();
+        create_turns(&operator, 20).await;
+        add_for(SECOND, 1, &near).await;
+        sleep(2 * SECOND).await; // virtual: the clock is paused
+        operator.delete_all(COUNTER).await.unwrap();
+
+        tokio::select! {
+            biased;
+            _ = add_for(8 * SECOND, 1, &near) => panic!("the far client has had no turn"),
+            added = far.add(1) => assert!(added.unwrap() > 1),
+        }
+    });
+}
