@@ -2,6 +2,7 @@
 //! lost.
 
 mod cuts;
+mod interference;
 mod races;
 
 use std::time::Duration;
