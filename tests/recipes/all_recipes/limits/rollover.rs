@@ -6,10 +6,10 @@ use std::cell::Cell;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use znode::{CreateMode, Version};
-use znode_recipes::{Item, LockErrorKind, Mutex, Queue, RecipeErrorKind, SimpleQueue};
+use znode::{CreateMode, Outcome, Version};
+use znode_recipes::{AtomicValue, Item, LockErrorKind, Mutex, Queue, RecipeErrorKind, SimpleQueue};
 use znode_testing::{InstanceSpec, TestingServer};
-use znode_tests::support::Capture;
+use znode_tests::support::{Capture, CutPoint, connect_wired, spawn};
 
 use crate::fixture::{delete, soon};
 
@@ -218,5 +218,55 @@ async fn updates_notice_a_conflict_at_the_version_minus_one() {
     for path in ["/a", "/b"] {
         assert_eq!(soon(client.get_data(path)).await.unwrap().0, "theirs, ours", "{path}");
     }
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn value_is_not_changed_at_the_version_minus_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = server_with_overflowed_versions(dir.path()).await;
+    let value = AtomicValue::new(&server.connect().await.unwrap(), "/a");
+    let refused = soon(value.compare_and_set("old /a", "new")).await.unwrap_err();
+    assert_eq!(refused.kind(), RecipeErrorKind::Exhausted);
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn put_without_a_sequence_number_succeeds_if_a_worker_has_taken_its_item() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = server_with_next_number(dir.path(), i32::MAX).await;
+    let (client, wire) = connect_wired(&server).await;
+    let producer = Queue::by_id(&client, ALL);
+    // This creates the queue's other nodes, so that the next put begins with its item.
+    soon(producer.put(Item::new("a").with_id("x"))).await.unwrap_err();
+
+    wire.hold_replies();
+    let putting = spawn(async move { producer.put(Item::new("b").with_id("y")).await });
+    let worker = Queue::by_id(&server.connect().await.unwrap(), ALL);
+    let delivery = soon(worker.take()).await.unwrap();
+    wire.resume();
+
+    soon(putting).await.unwrap().unwrap();
+    soon(delivery.ack()).await.unwrap();
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn put_without_a_sequence_number_is_unknown_if_its_session_ends_during_the_removal() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = server_with_next_number(dir.path(), i32::MAX).await;
+    let (client, wire) = connect_wired(&server).await;
+    let producer = Queue::by_id(&client, ALL);
+    soon(producer.put(Item::new("a").with_id("x"))).await.unwrap_err();
+
+    // The first request creates the item, and the second one removes it.
+    wire.refuse();
+    wire.cut_at(wire.requests() + 1, CutPoint::BeforeReply);
+    let putting = spawn(async move { producer.put(Item::new("b").with_id("y")).await });
+    wire.until_cut().await;
+    server.expire(client.session_id()).await;
+    wire.admit();
+
+    assert_eq!(soon(putting).await.unwrap().unwrap_err().outcome(), Outcome::Unknown);
     server.stop().await;
 }
