@@ -32,6 +32,8 @@ const PIECE_TIME: Duration = Duration::from_millis(20);
 /// An operation code that no server knows. Servers reply `Unimplemented` and close the connection.
 const UNKNOWN_OP: i32 = 999;
 
+/// The xid of a request's copy, whose reply the client does not get.
+const COPY_XID: Xid = Xid(i32::MAX);
 /// The length of a request's header: its xid and its operation code.
 const HEADER_LEN: usize = 8;
 
@@ -55,6 +57,10 @@ struct Control {
     refusing: bool,
     /// No bytes are forwarded, neither to the client nor to the server.
     stalled: bool,
+    /// The operation at which the connections stall, and how many of its requests pass before.
+    stall_at: Option<(OpCode, usize)>,
+    /// The operation whose next request reaches the server twice.
+    duplicated: Option<OpCode>,
     /// No bytes are forwarded to the client.
     holding: bool,
     /// The speed towards the client, in bytes a second.
@@ -156,6 +162,30 @@ impl Wire {
     /// Stops forwarding bytes in both directions, without closing any connection.
     pub fn stall(&self) {
         self.update(|control| control.stalled = true);
+    }
+
+    /// Stalls before the `nth` request of an operation from now on, counted from 1. The future
+    /// waits for that, runs `meanwhile`, and resumes.
+    pub fn before<T>(
+        &self,
+        op: OpCode,
+        nth: usize,
+        meanwhile: impl AsyncFnOnce() -> T,
+    ) -> impl Future<Output = T> {
+        let passing = self.count(op) + nth - 1;
+        self.update(|control| control.stall_at = Some((op, passing)));
+        async move {
+            soon(self.flowing(|control| control.stall_at.is_none())).await;
+            let output = meanwhile().await;
+            self.resume();
+            output
+        }
+    }
+
+    /// Sends a copy ahead of the next request of an operation, and discards the copy's reply. If
+    /// that request is a retry, it seems to be overtaken by a late earlier attempt.
+    pub fn duplicate(&self, op: OpCode) {
+        self.update(|control| control.duplicated = Some(op));
     }
 
     /// Forwards bytes in both directions again.
@@ -374,9 +404,14 @@ impl Wire {
         write_frame(&mut to, &hello).await?;
         loop {
             let mut frame = read_frame(&mut from).await?;
-            self.flowing(|control| !control.stalled).await;
             let header = Decoder::new(&frame).read::<RequestHeader>();
             let header = header.expect("a client sends whole headers");
+            self.stall_if_due(&header);
+            self.flowing(|control| !control.stalled).await;
+            if self.control.borrow().duplicated.is_some_and(|op| op.code() == header.op) {
+                self.update(|control| control.duplicated = None);
+                write_frame(&mut to, &[&COPY_XID.0.to_be_bytes(), &frame[4..]].concat()).await?;
+            }
             if self.is_trapped(&header) {
                 self.cut();
                 pending::<()>().await;
@@ -408,6 +443,9 @@ impl Wire {
         loop {
             let mut frame = read_frame(&mut from).await?;
             self.flowing(|control| !control.stalled && !control.holding).await;
+            if answered && frame.starts_with(&COPY_XID.0.to_be_bytes()) {
+                continue;
+            }
             if !answered && self.control.borrow().binds_sessions {
                 frame[PASSWORD].fill(0);
             }
@@ -424,6 +462,17 @@ impl Wire {
             answered = true;
             self.rename_in(&mut frame);
             self.write_in_pieces(&mut to, &frame).await?;
+        }
+    }
+
+    /// Stalls the connections if [`before`](Self::before) waits for this request.
+    fn stall_if_due(&self, header: &RequestHeader) {
+        let Some((op, passing)) = self.control.borrow().stall_at else { return };
+        if op.code() == header.op && self.count(op) == passing {
+            self.update(|control| {
+                control.stall_at = None;
+                control.stalled = true;
+            });
         }
     }
 
