@@ -371,3 +371,21 @@ impl fmt::Debug for EventStream {
         f.write_str("EventStream")
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+    use crate::io::event_queue::{Keep, event_queue};
+
+    #[test]
+    fn stream_of_states_does_not_end_where_changes_were_dropped() {
+        let (sender, changes) = event_queue(Keep::Newest, |_| None);
+        let mut states = StateStream(changes);
+
+        // The queue puts this mark in the place of the dropped changes.
+        sender.send(None);
+        assert!(states.recv().now_or_never().is_none());
+    }
+}

@@ -207,4 +207,32 @@ mod tests {
         };
         assert_eq!([(); 6].map(|()| first_port()), [2, 3, 1, 2, 3, 1]);
     }
+
+    /// Starts a lookup that finds nothing, and returns the number of addresses that are reported.
+    fn look_up(lookups: &mut Lookups, now: Moment, host: &HostPort) -> Poll<usize> {
+        lookups.start(now, host, || Box::pin(async { Ok(Vec::new()) }));
+        let mut cx = Context::from_waker(std::task::Waker::noop());
+        lookups.poll_next(Clock::start(), &mut cx).map(|(_, found)| found.unwrap())
+    }
+
+    #[test]
+    fn addresses_are_reported_again_until_they_are_too_old() {
+        let mut lookups = Lookups::new(UsedAddresses::default());
+        let host = HostPort::new("zk", 2181);
+        lookups.insert(Moment::START, &host, vec![SocketAddr::from(([127, 0, 0, 1], 2181))]);
+
+        assert_eq!(look_up(&mut lookups, Moment::START + ADDRESS_TTL / 2, &host), Poll::Ready(1));
+        assert_eq!(look_up(&mut lookups, Moment::START + ADDRESS_TTL, &host), Poll::Ready(0));
+    }
+
+    #[test]
+    fn lookup_that_hangs_is_replaced_only_after_it_was_cancelled() {
+        let mut lookups = Lookups::new(UsedAddresses::default());
+        let host = HostPort::new("zk", 2181);
+        lookups.start(Moment::START, &host, || Box::pin(std::future::pending()));
+        assert_eq!(look_up(&mut lookups, Moment::START, &host), Poll::Pending);
+
+        lookups.cancel(&host);
+        assert_eq!(look_up(&mut lookups, Moment::START, &host), Poll::Ready(0));
+    }
 }

@@ -100,4 +100,12 @@ mod tests {
         assert!(identities.record_refusal(&token("second")));
         assert_eq!(identities.all(), []);
     }
+
+    #[test]
+    fn refusal_of_a_replaced_identity_drops_nothing() {
+        let mut identities = Identities::new(vec![token("old")]);
+        identities.replace(token("new"), &[]);
+        assert!(!identities.record_refusal(&token("old")));
+        assert_eq!(identities.all(), [token("new")]);
+    }
 }

@@ -259,4 +259,21 @@ mod tests {
         earlier.store(&file, &record(1));
         assert_eq!(content(), next);
     }
+
+    /// Otherwise `detach` would succeed, and the next start would close the detached session.
+    #[test]
+    fn ticket_is_not_withdrawn_from_a_file_that_cannot_be_emptied() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = SessionFile::acquire(&directory.path().join("session")).unwrap().unwrap();
+        let ticket = StoredTicket::default();
+        ticket.store(&file, &Record { session_id: SessionId(1), password: vec![7; 16].into() });
+
+        let read_only = File::open(&file.path).unwrap();
+        let writable = mem::replace(&mut file.lock().file, read_only);
+        ticket.withdraw().unwrap_err();
+
+        file.lock().file = writable;
+        ticket.withdraw().unwrap();
+        assert_eq!(std::fs::read_to_string(&file.path).unwrap(), "");
+    }
 }

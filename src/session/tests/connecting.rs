@@ -264,3 +264,25 @@ fn fail_fast_has_no_effect_on_a_confirmed_session() {
     refuse(&mut pair);
     assert_eq!(pair.session.ending(), None);
 }
+
+#[test]
+fn fail_fast_session_tries_each_server_of_a_new_list() {
+    let mut pair = fail_fast_session();
+    refuse(&mut pair);
+    let current = pair.session.host().clone();
+    pair.step(Input::UpdateHosts(vec![current, HostPort::new("zk", 9)]));
+    refuse(&mut pair);
+    assert_eq!(pair.session.ending(), None);
+}
+
+#[test]
+fn empty_list_of_servers_is_ignored() {
+    let mut pair = Pair::connected();
+    pair.looks_up = true;
+    pair.step(Input::Broken);
+    assert_eq!(pair.log(), ["state Suspect", "resolve zk:1"]);
+
+    pair.step(Input::UpdateHosts(Vec::new()));
+    pair.step(Input::Resolved { host: HostPort::new("zk", 1), addresses: 1 });
+    assert_eq!(pair.log(), ["connect zk:1"]);
+}

@@ -127,3 +127,15 @@ fn session_with_one_server_probes_nothing_until_its_list_grows() {
     pair.until_next_probe();
     assert_eq!(pair.log(), [format!("liveness probe {own}")]);
 }
+
+#[test]
+fn server_that_is_silent_during_the_login_is_probed() {
+    let mut pair = Pair::new(Config { hosts: ring(1..3), ..sasl::polite() });
+    pair.session.leave_silent_server(&[HostPort::new("zk", 1), HostPort::new("zk", 2)]);
+    pair.shake_hands(7);
+    pair.log();
+
+    let own = pair.session.host().clone();
+    pair.until_next_probe();
+    assert_eq!(pair.log()[0], format!("liveness probe {own}"));
+}

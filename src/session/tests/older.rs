@@ -252,3 +252,27 @@ fn clickhouse_keeper_receives_only_basic_operations() {
     pair.multi(OpCode::Create2, "m");
     assert_eq!(pair.asked(), [OpCode::Create]);
 }
+
+#[test]
+fn persistent_watches_are_restored_first_after_the_client_has_left_a_server_itself() {
+    let mut pair = closed_upon_restoring();
+    for _ in 0..2 {
+        reconnect(&mut pair);
+        pair.step(Input::Broken);
+    }
+    assert_eq!(reconnect(&mut pair), [OpCode::SetWatches, OpCode::Ping]);
+
+    // The client gives up a connection on which a frame has no header.
+    pair.receive(|_| {});
+    assert_eq!(reconnect(&mut pair), [OpCode::SetWatches2]);
+}
+
+#[test]
+fn refused_transaction_gets_its_reply_if_the_session_is_being_closed() {
+    let mut pair = Pair::connected();
+    pair.multi(OpCode::Create2, "m");
+    pair.submit(OpCode::CloseSession, "close");
+    pair.reply(1, 5, ErrorCode::MarshallingError);
+    let log = pair.log();
+    assert!(log.contains(&"m MarshallingError".to_owned()), "{log:?}");
+}

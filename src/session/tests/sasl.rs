@@ -321,3 +321,16 @@ fn same_challenge_gets_another_response_in_each_login() {
     });
     assert_ne!(first, second);
 }
+
+#[test]
+fn client_leaves_a_server_after_a_truncated_sasl_reply() {
+    let without_header: fn(&mut Pair) = |pair| pair.receive(|_| {});
+    let without_token: fn(&mut Pair) = |pair| pair.reply(1, 0, ErrorCode::Ok);
+    for reply in [without_header, without_token] {
+        let mut pair = Pair::new(polite());
+        pair.shake_hands(7);
+        pair.log();
+        reply(&mut pair);
+        assert_eq!(pair.log(), ["disconnect"]);
+    }
+}

@@ -114,3 +114,19 @@ fn lost_reply_does_not_count_as_too_large() {
         pair.shake_hands(7);
     }
 }
+
+#[test]
+fn urgent_session_keeps_its_server_while_a_long_request_may_be_on_its_way() {
+    for (len, is_kept) in [(100, false), (100_000, true)] {
+        let mut pair = Pair::new(Config { hosts: ring(1..4), ..config() });
+        pair.shake_hands(7);
+        pair.step(Input::Urgent(true));
+        pair.log();
+
+        let body = &vec![0; len];
+        let watch = WatchEffect::None;
+        pair.step(Input::Submit(Request { op: OpCode::SetData, body, watch, reply: "write" }));
+        pair.wait(T / 4);
+        assert_eq!(pair.log().is_empty(), is_kept, "{len} bytes");
+    }
+}

@@ -220,3 +220,12 @@ fn client_requests_the_configured_session_timeout_from_each_server() {
         pair.inbox.clear();
     }
 }
+
+#[test]
+fn refused_heartbeat_ends_the_connection() {
+    let mut pair = Pair::connected();
+    pair.wait(T / 3);
+    assert_eq!(pair.requests(), [(-2, OpCode::Ping)]);
+    pair.reply(-2, 5, ErrorCode::SessionMoved);
+    assert_eq!(pair.log(), ["disconnect", "state Suspect", "connect zk:1"]);
+}
