@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 use tokio::time::sleep;
+use znode::proto::OpCode;
 use znode::{
     Client, ConnectOptions, ErrorKind, State, Supervisor, SupervisorEvent, SupervisorEvents,
 };
@@ -255,4 +256,28 @@ async fn strict_leader_with_a_refused_token_has_no_successor_before_its_deadline
         let deadline = client.session_valid_until() - client.session_timeout() / 100;
         assert!(now() >= deadline, "has_term: {has_term}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn identity_that_is_replaced_before_its_reply_keeps_the_connection() {
+    let (_server, _, wire) = start().await;
+    let client = ConnectOptions::new().connector(wire.clone()).connect("zk").await.unwrap();
+
+    let first = client.replace_auth(SCHEME, [1]);
+    let second = wire.before(OpCode::Auth, 1, async || spawn(client.replace_auth(SCHEME, [2])));
+    soon(second.await).await.unwrap().unwrap();
+    soon(first).await.unwrap();
+    assert_eq!(wire.attempts(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn identity_that_is_replaced_while_a_session_opens_reaches_that_session() {
+    let (server, _, wire) = start().await;
+    let supervisor = supervise(ConnectOptions::new().auth(SCHEME, [1]), &wire).await;
+    let generation = supervisor.generation();
+
+    let replacement = wire.before(OpCode::Auth, 1, async || supervisor.replace_auth(SCHEME, [2]));
+    assert!(server.expire(supervisor.client().session_id()).await);
+    replacement.await;
+    assert_eq!(names_after(&supervisor, generation).await, ["1", "2"]);
 }

@@ -14,6 +14,10 @@
 //! | `stats`, `tapped` | what a client reports about its own work |
 //! | `reconnect`, `outcome`, `chroot` | lost connections, lost replies, and clients with a chroot |
 //! | `script`, `hostile` | a server that the test scripts, and servers that reply wrongly |
+//! | `unusual_replies` | rare replies, and results that do not fit their request |
+//! | `broken_environment` | runtimes, transports and logins that fail; only on our server |
+//! | `interference` | what happens between the requests of one call; only on our server |
+//! | `sizes` | the estimated size of a transaction; only on our server |
 //! | `regressions` | bugs of other clients |
 //! | `hosts`, `supervised` | which server the client uses, and one handle across sessions |
 //! | `started` | a supervisor that starts before its server; only on our server |
@@ -43,6 +47,7 @@ mod script;
 mod acl;
 mod advice;
 mod batches;
+mod broken_environment;
 mod cancel;
 mod chroot;
 mod close;
@@ -59,6 +64,7 @@ mod follow;
 mod hostile;
 mod hosts;
 mod identities;
+mod interference;
 mod keys;
 mod missing_operations;
 mod multi;
@@ -77,6 +83,7 @@ mod regressions;
 mod replaced;
 mod restored;
 mod server_lists;
+mod sizes;
 mod slow_link;
 mod slow_names;
 mod started;
@@ -88,4 +95,5 @@ mod tapped;
 mod transact;
 mod tree;
 mod unproven;
+mod unusual_replies;
 mod unwatch;

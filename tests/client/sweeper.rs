@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use tracing::level_filters::LevelFilter;
-use znode::__private::{CleanupOp, OrphanNode, Ownership};
-use znode::{Acl, Client, CreateMode, Op, Perms, Reservation};
+use znode::__private::{CleanupOp, OrphanNode, Ownership, Witness};
+use znode::proto::OpCode;
+use znode::{Acl, Client, CreateMode, Op, Perms, Reservation, Version};
 use znode_testing::TestingServer;
 use znode_tests::support::{Capture, connect_wired, soon};
 
@@ -93,4 +94,46 @@ async fn node_that_a_handle_takes_during_a_round_is_not_deleted() {
         async { None }
     });
     assert!(survives(&client, orphan(&client).with_cleanup_op(Some(take))).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_is_deleted_although_its_cleanup_is_refused() {
+    let server = TestingServer::start().await.unwrap();
+    let client = server.connect().await.unwrap();
+    client.create("/node", "", CreateMode::Ephemeral).await.unwrap();
+
+    let refused = CleanupOp::new(|_| async { Some(Op::delete("/missing", Version::ANY)) });
+    assert!(!survives(&client, orphan(&client).with_cleanup_op(Some(refused))).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn fence_stays_while_another_node_is_deleted() {
+    let server = TestingServer::start().await.unwrap();
+    let client = server.connect().await.unwrap();
+    let witness = Witness::new(&client, "/").unwrap();
+    let create = witness.write(0);
+    client.multi([create.clone(), Op::create("/node", "", CreateMode::Ephemeral)]).await.unwrap();
+
+    witness.keep_as_fence(&client);
+    assert!(!survives(&client, orphan(&client)).await);
+    assert!(client.exists(create.path()).await.unwrap().is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn protected_node_whose_reply_was_lost_is_deleted_once_its_parent_can_be_listed() {
+    let server = TestingServer::start().await.unwrap();
+    let (client, wire) = connect_wired(&server).await;
+    let acl = [Acl::new(Perms::CREATE | Perms::ADMIN, "world", "anyone").unwrap()];
+    client.create_with_acl("/a", "", CreateMode::Persistent, &acl).await.unwrap();
+
+    wire.cut_before_reply(OpCode::Create2);
+    soon(client.create_protected("/a/node-", "", CreateMode::EphemeralSequential))
+        .await
+        .unwrap_err();
+    assert_eq!(warnings().await, 1);
+
+    client.set_acl("/a", &[Acl::open()], Version::ANY).await.unwrap();
+    let (children, _, deletion) = client.get_children_watched("/a").await.unwrap();
+    assert_eq!(children.len(), 1);
+    soon(deletion).await.unwrap();
 }

@@ -1,8 +1,9 @@
 //! Lost replies after which a node only seems to show the outcome of a write. These tests run on
 //! our server only, on a paused clock.
 
+use znode::__private::{Proved, Witness};
 use znode::proto::OpCode;
-use znode::{Acl, CreateMode, Outcome, Perms, Version, Zxid};
+use znode::{Acl, CreateMode, ErrorKind, Outcome, Perms, Version, Zxid};
 use znode_testing::TestingServer;
 use znode_tests::support::{Wire, connect_wired, soon};
 
@@ -89,4 +90,95 @@ async fn delete_all_has_an_unknown_outcome_if_its_session_ends_after_a_lost_repl
     wire.cut_before_reply(OpCode::Multi);
     wire.refuse();
     assert_eq!(soon(client.delete_all("/a")).await.unwrap_err().outcome(), Outcome::Unknown);
+}
+
+#[tokio::test(start_paused = true)]
+async fn write_whose_node_is_deleted_after_a_lost_reply_reports_the_lost_reply() {
+    let server = TestingServer::start().await.unwrap();
+    let (client, wire) = connect_wired(&server).await;
+    let other = server.connect().await.unwrap();
+    let read = client.create("/a", "", CreateMode::Persistent).await.unwrap().stat;
+
+    wire.cut_before_reply(OpCode::SetData);
+    let deletion = wire.before(OpCode::Sync, 1, async || other.delete_all("/a").await.unwrap());
+    let (written, ()) = tokio::join!(soon(client.set_data_proven("/a", "ours", &read)), deletion);
+    let error = written.unwrap_err();
+    assert_eq!((error.kind(), error.outcome()), (ErrorKind::ConnectionLoss, Outcome::Unknown));
+}
+
+#[tokio::test(start_paused = true)]
+async fn transaction_is_not_repeated_after_a_conflict_with_its_own_late_commit() {
+    let server = TestingServer::start().await.unwrap();
+    let (client, wire) = connect_wired(&server).await;
+    client.create("/a", "", CreateMode::Persistent).await.unwrap();
+
+    let appending = client.transact(|transaction| async move {
+        let data = transaction.get("/a").await?.unwrap();
+        transaction.set("/a", [&data[..], b"x"].concat());
+        Ok(())
+    });
+    let late_commit = wire.before(OpCode::Multi, 1, async || {
+        wire.until_attempts(2).await;
+        wire.cut();
+        wire.duplicate(OpCode::Multi);
+    });
+    let (appended, ()) = tokio::join!(soon(appending), late_commit);
+    assert_eq!(client.get_data("/a").await.unwrap().0, "x");
+    assert_eq!(appended.unwrap_err().outcome(), Outcome::Unknown);
+}
+
+#[tokio::test(start_paused = true)]
+async fn transaction_that_only_creates_is_not_sent_again_after_a_lost_reply() {
+    let server = TestingServer::start().await.unwrap();
+    let (client, wire) = connect_wired(&server).await;
+    client.create("/a", "", CreateMode::Persistent).await.unwrap();
+
+    wire.cut_before_reply(OpCode::Multi);
+    let creating = client.transact(|transaction| async move {
+        transaction.create("/a/item-", "", CreateMode::PersistentSequential);
+        Ok(())
+    });
+    assert_eq!(soon(creating).await.unwrap_err().outcome(), Outcome::Unknown);
+    assert_eq!(client.get_children("/a").await.unwrap().len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn transaction_that_only_reads_needs_no_proof_after_a_lost_reply() {
+    let server = TestingServer::start().await.unwrap();
+    let (client, wire) = connect_wired(&server).await;
+    client.create("/a", "", CreateMode::Persistent).await.unwrap();
+    client.create("/b", "", CreateMode::Persistent).await.unwrap();
+
+    wire.cut_before_reply(OpCode::Multi);
+    let reading = client.transact(|transaction| async move {
+        transaction.get("/a").await?;
+        transaction.get("/b").await
+    });
+    soon(reading).await.unwrap();
+    assert_eq!(wire.count(OpCode::Multi), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn deleted_witness_proves_nothing() {
+    let server = TestingServer::start().await.unwrap();
+    let client = server.connect().await.unwrap();
+    client.create("/witnesses", "", CreateMode::Persistent).await.unwrap();
+    let mut witness = Witness::new(&client, "/witnesses").unwrap();
+    client.multi([witness.write(0)]).await.unwrap();
+
+    client.delete_all("/witnesses").await.unwrap();
+    assert_eq!(soon(witness.prove(&client, 1, 2, None)).await.unwrap(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn fence_whose_reply_is_lost_is_not_taken_for_a_transaction() {
+    let server = TestingServer::start().await.unwrap();
+    let (client, wire) = connect_wired(&server).await;
+    let mut witness = Witness::new(&client, "/").unwrap();
+    wire.stall();
+    end_silence(&wire).await;
+
+    wire.cut_before_reply(OpCode::Multi);
+    let proved = soon(witness.prove(&client, 0, 1, None)).await.unwrap();
+    assert_eq!(proved, Some(Proved { executed: 0, is_fenced: true }));
 }
