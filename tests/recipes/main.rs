@@ -16,6 +16,7 @@ mod configuration;
 mod counter;
 mod discovery;
 mod guard;
+mod late_creates;
 mod leader;
 mod lock;
 mod member;

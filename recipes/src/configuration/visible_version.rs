@@ -140,4 +140,16 @@ mod tests {
         assert_eq!(rollout_hash(""), 0xecba_3df2_c338_3c52);
         assert_eq!(rollout_hash("host-1"), 0x514f_fe8a_3492_0c66);
     }
+
+    #[test]
+    fn older_version_is_a_regression_even_in_an_index_with_more_changes() {
+        let first = VersionIndex::default().publish(None, 9).unwrap();
+        let second = first.publish(Some(1), 9).unwrap();
+        let mut visible = VisibleVersion::new("host");
+        assert!(matches!(visible.check_index(&second, Zxid(7)), Update::New(_)));
+        visible.record_version(2);
+
+        let overwritten = VersionIndex { change: second.change + 1, ..first };
+        assert_eq!(visible.check_index(&overwritten, Zxid(7)), Update::Regressed);
+    }
 }

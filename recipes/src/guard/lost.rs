@@ -193,4 +193,16 @@ mod tests {
             });
         }
     }
+
+    /// Another thread can record the loss while the holder asks for its deadline.
+    #[tokio::test(start_paused = true)]
+    async fn no_future_deadline_is_promised_after_the_loss() {
+        let runtime = Runtime::new(false).unwrap();
+        let cell = LossCell::default();
+        cell.set_reason(LostReason::Overdue);
+
+        let deadline = runtime.now() + std::time::Duration::from_secs(1);
+        assert_eq!(cell.promise(deadline, &runtime), runtime.now());
+        assert_eq!(cell.promised(), None);
+    }
 }

@@ -5,7 +5,8 @@ use std::pin::pin;
 use futures::StreamExt;
 use futures::executor::block_on;
 use tokio::runtime::Builder;
-use znode::{ConnectOptions, ErrorKind, RetryPolicy, Supervisor};
+use znode::proto::OpCode;
+use znode::{ConnectOptions, ErrorKind, Outcome, RetryPolicy, Supervisor};
 use znode_recipes::{
     Configuration, Discovery, LeaderEvent, LeaderLatch, LockErrorKind, MultiLock, Mutex, NodeState,
     PersistentNode, Queue, Strategy,
@@ -14,6 +15,7 @@ use znode_tests::support::{GUARD, is_pending};
 
 use super::{MOMENT, on_plain_thread, runtime, start};
 use crate::fixture::LOCK;
+use crate::race::Race;
 
 #[test]
 fn candidacies_and_nodes_report_the_end_of_their_runtime() {
@@ -126,5 +128,34 @@ fn subscriptions_and_providers_report_the_end_of_their_runtime() {
             assert!(matches!(block_on(subscription.collect::<Vec<_>>())[..], [Err(_)]));
             assert!(block_on(provider.instance()).is_err());
         }
+    });
+}
+
+#[test]
+fn writes_whose_tasks_end_with_the_runtime_have_an_unknown_outcome() {
+    on_plain_thread(|| {
+        let runtime =
+            Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
+        let race = runtime.block_on(Race::start());
+        let node = PersistentNode::persistent(&race.client, "/node", "").unwrap();
+        let queue = Queue::new(&race.client, "/jobs");
+        let delivery = runtime.block_on(async {
+            node.until_created().await.unwrap();
+            queue.put("first").await.unwrap();
+            queue.take().await.unwrap()
+        });
+
+        race.wire.hold_replies();
+        let mut removing = pin!(node.remove());
+        let mut releasing = pin!(delivery.nack());
+        let mut putting = pin!(queue.put("second"));
+        assert!(is_pending(&mut removing) && is_pending(&mut releasing));
+        runtime.block_on(race.pause_after(OpCode::Multi, &mut putting));
+        drop(runtime);
+
+        assert_eq!(block_on(removing).unwrap_err().outcome(), Outcome::Unknown);
+        assert_eq!(block_on(releasing).unwrap_err().outcome(), Outcome::Unknown);
+        assert_eq!(block_on(putting).unwrap_err().outcome(), Outcome::Unknown);
+        assert_eq!(block_on(queue.put("third")).unwrap_err().outcome(), Outcome::NotSent);
     });
 }

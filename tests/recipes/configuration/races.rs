@@ -7,12 +7,13 @@ use std::time::Duration;
 use futures::StreamExt;
 use tokio::time::sleep;
 use znode::proto::OpCode;
-use znode::{Acl, Client, ErrorKind, Perms, State, Version};
+use znode::{Acl, Client, ConnectOptions, ErrorKind, Perms, State, Supervisor, Version};
 use znode_recipes::{Configuration, Latest, RecipeError, RecipeErrorKind, Settings, Subscription};
 use znode_testing::TestingServer;
 use znode_tests::support::{Capture, spawn};
 
 use crate::fixture::{Fixture, delete, disconnect, reach, soon};
+use crate::race::Race;
 
 const PATH: &str = "/config/shop";
 
@@ -265,4 +266,53 @@ async fn a_subscription_continues_after_a_panic_in_the_users_parser() {
     assert_eq!(error.kind(), RecipeErrorKind::InvalidValue);
     publish(&shop(&client), Some(1), "valid").await;
     assert_eq!(soon(changes.recv()).await.unwrap().unwrap().version, 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn publish_has_a_conflict_if_the_configuration_is_deleted_before_its_first_write() {
+    let race = Race::start().await;
+    publish(&shop(&race.other), None, "first").await;
+    let ours = shop(&race.client);
+    let second = "second".to_owned();
+
+    let deletion =
+        race.wire.before(OpCode::Multi, 1, async || race.other.delete_all(PATH).await.unwrap());
+    let (published, ()) = tokio::join!(soon(ours.publish(Some(1), &second)), deletion);
+    assert_eq!(published.unwrap_err().kind(), RecipeErrorKind::Conflict);
+}
+
+#[tokio::test(start_paused = true)]
+async fn configuration_stays_readable_when_its_numbers_run_out() {
+    let race = Race::start().await;
+    let ours = shop(&race.client);
+    publish(&ours, None, "first").await;
+    let (index, _) = race.other.get_data(PATH).await.unwrap();
+    let index =
+        String::from_utf8_lossy(&index).replace("next 2", &format!("next {}", u64::MAX - 1));
+    race.other.set_data(PATH, index, Version::ANY).await.unwrap();
+
+    let error = soon(ours.publish(Some(1), &"second".to_owned())).await.unwrap_err();
+    assert_eq!(error.kind(), RecipeErrorKind::Exhausted);
+    assert_eq!(text(&race.other, "host").await, (1, "first".to_owned()));
+}
+
+/// After a restore, the same number can belong to other settings.
+#[tokio::test(start_paused = true)]
+async fn settings_are_not_current_if_the_next_session_cannot_read_their_version() {
+    let race = Race::start().await;
+    let theirs = shop(&race.other);
+    publish(&theirs, None, "first").await;
+    let options = ConnectOptions::new().connector(race.server.connector());
+    let supervisor = Supervisor::connect(options, "zk").await.unwrap();
+    let mut changes = Subscription::supervised(&supervisor, PATH, "host");
+    next(&mut changes).await.unwrap();
+
+    race.other.delete_all(&format!("{PATH}/versions")).await.unwrap();
+    assert!(race.server.expire(supervisor.client().session_id()).await);
+    next(&mut changes).await.unwrap_err();
+
+    let (index, _) = race.other.get_data(PATH).await.unwrap();
+    race.other.set_data(PATH, index, Version::ANY).await.unwrap();
+    until_idle().await;
+    assert!(!changes.is_current());
 }

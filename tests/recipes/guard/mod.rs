@@ -5,6 +5,7 @@ mod cut_off;
 mod deadline;
 mod grace;
 mod guarded_writes;
+mod interference;
 mod loss;
 mod program_end;
 mod release;

@@ -5,6 +5,7 @@ mod chaos;
 mod contenders;
 mod deleted_waiter;
 mod every_lock;
+mod interference;
 mod layout;
 mod lock_delay;
 mod lost_reply;

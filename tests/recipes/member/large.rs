@@ -9,6 +9,7 @@ use znode_recipes::{Group, GroupChanges};
 use znode_testing::TestingServer;
 
 use crate::fixture::{Fixture, Wire, disconnect, readmit, soon, supervise};
+use crate::race::until_idle;
 
 const GROUP: &str = "/group";
 
@@ -99,4 +100,40 @@ async fn member_leaves_a_large_group_although_its_event_is_withheld() {
     fleet.set_acl(&path(0), &unreadable, Version::ANY).await.unwrap();
     replace(&fleet, 0..1, 0..0).await;
     members_become(&mut changes, 1..40).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn member_of_a_large_group_is_listed_after_its_node_has_become_readable() {
+    let server = TestingServer::start().await.unwrap();
+    let (fleet, client) = tokio::try_join!(server.connect(), server.connect()).unwrap();
+    replace(&fleet, 0..0, 0..40).await;
+    let unreadable = [Acl::new(Perms::ADMIN, "world", "anyone").unwrap()];
+    fleet.set_acl(&path(0), &unreadable, Version::ANY).await.unwrap();
+    let mut changes = Group::new(&client, GROUP).changes();
+    members_become(&mut changes, 1..40).await;
+
+    // A change of an ACL causes no event, so the member is found with the next change.
+    fleet.set_acl(&path(0), &[Acl::open()], Version::ANY).await.unwrap();
+    replace(&fleet, 0..0, 40..41).await;
+    let members = soon(changes.recv()).await.unwrap().unwrap();
+    assert_eq!(members.len(), 41);
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_reader_of_a_large_group_misses_no_departure() {
+    let server = TestingServer::start().await.unwrap();
+    let client = server.connect().await.unwrap();
+    replace(&client, 0..0, 0..40).await;
+    let mut changes = Group::new(&client, GROUP).changes();
+    members_become(&mut changes, 0..40).await;
+
+    // The changes after the departure have more data than a stream keeps.
+    replace(&client, 0..1, 0..0).await;
+    for byte in 0..70 {
+        client.set_data(&path(1), vec![byte; 1_000_000], Version::ANY).await.unwrap();
+        until_idle().await;
+    }
+
+    let members = soon(changes.recv()).await.unwrap().unwrap();
+    assert_eq!((members.len(), members["1"][0]), (39, 69));
 }

@@ -1,5 +1,6 @@
 //! Nodes that are created again after a deletion, and the members of groups.
 
+mod interference;
 mod large;
 mod races;
 mod supervised;

@@ -98,4 +98,10 @@ mod tests {
         assert_eq!(Failure::new(expired(Outcome::Unknown), 1).cause, Cause::Unknown);
         assert_eq!(Failure::new(expired(Outcome::NotSent), 1).cause, Cause::Refused);
     }
+
+    #[test]
+    fn transaction_that_a_lost_connection_has_not_sent_is_sent_again() {
+        let unsent = Error::new(ErrorKind::ConnectionLoss, "multi", Outcome::NotSent);
+        assert_eq!(classify(Failure::new(unsent, 1).cause, 0, None), Verdict::Resend);
+    }
 }

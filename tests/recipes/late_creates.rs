@@ -1,0 +1,69 @@
+//! Ephemeral nodes whose create request a silent server may still execute. These tests run on our
+//! server only, on a paused clock.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+use znode::CreateMode;
+use znode::proto::OpCode;
+use znode_recipes::{DoubleBarrier, PersistentNode, Queue};
+use znode_tests::support::spawn;
+
+use crate::fixture::soon;
+use crate::race::Race;
+
+const NODE: &str = "/node";
+
+#[tokio::test(start_paused = true)]
+async fn node_that_a_late_request_creates_after_the_drop_of_its_handle_is_deleted() {
+    let race = Race::start().await;
+    let node = PersistentNode::ephemeral(&race.client, NODE, "").unwrap();
+    let silence = race.wire.before(OpCode::Create2, 1, async || {
+        drop(node);
+        race.wire.until_attempts(2).await;
+        race.wire.cut();
+    });
+    silence.await;
+    race.wire.until(OpCode::Exists, 1).await;
+
+    // This request stands in for the late one.
+    race.client.create(NODE, "", CreateMode::Ephemeral).await.unwrap();
+    let (_, _, deletion) = race.other.get_data_watched(NODE).await.unwrap();
+    soon(deletion).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn member_of_a_barrier_uses_the_node_of_its_own_late_request() {
+    let race = Race::start().await;
+    race.other.create("/barrier", "", CreateMode::Persistent).await.unwrap();
+    let barrier = DoubleBarrier::new(&race.client, "/barrier", 1).unwrap();
+
+    let late_create = race.wire.before(OpCode::Create2, 1, async || {
+        race.wire.until_attempts(2).await;
+        race.wire.cut();
+        race.wire.duplicate(OpCode::Create2);
+    });
+    let (inside, ()) = tokio::join!(soon(barrier.enter()), late_create);
+    let _inside = inside.unwrap();
+    assert_eq!(barrier.members().await.unwrap(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn search_for_the_late_claim_of_a_dropped_take_spares_the_next_claim() {
+    let race = Race::start().await;
+    let queue = Queue::new(&race.client, "/jobs");
+    queue.put("item").await.unwrap();
+
+    let worker = queue.clone();
+    let taking = spawn(async move { worker.take().await });
+    let silence = race.wire.before(OpCode::Multi, 1, async || {
+        taking.abort();
+        race.wire.until_attempts(2).await;
+        race.wire.cut();
+    });
+    silence.await;
+
+    let delivery = soon(queue.take()).await.unwrap();
+    sleep(Duration::from_secs(10)).await; // virtual: the clock is paused
+    soon(delivery.ack()).await.unwrap();
+}
