@@ -156,18 +156,24 @@ impl LockQueue {
     }
 
     /// Returns the `czxid` of a new queue node if it exists, after the reply to its create request
-    /// was lost. If that request may still be executed, leaves the node to the sweeper.
+    /// was lost. If that request may still be executed, or the read is refused, leaves the node to
+    /// the sweeper.
     async fn find_successor(
         &self,
         path: &str,
         sent_at: SendMark,
     ) -> Result<Option<Zxid>, LockError> {
-        let found =
-            find_own(&self.client, path).await.map_err(|error| self.exchange_error(error))?;
-        if found.is_none() && sent_at.may_be_late(&self.client) {
+        let found = find_own(&self.client, path).await;
+        let may_be_orphan = match &found {
+            Ok(stat) => stat.is_none() && sent_at.may_be_late(&self.client),
+            Err(_) => true,
+        };
+        if may_be_orphan {
             let reservation = Reservation::existing(&self.client, path);
             OrphanNode::late(&self.client, path, reservation).sweep();
         }
+
+        let found = found.map_err(|error| self.exchange_error(error))?;
         Ok(found.map(|stat| stat.czxid))
     }
 }

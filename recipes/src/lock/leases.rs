@@ -505,9 +505,7 @@ impl Leases {
                 Err(error) => {
                     // Without a reply, the transaction may have been executed.
                     if Resends::needs_check(&error) {
-                        let found = find_own_sequential(client, &prefix, count as usize)
-                            .await
-                            .map_err(|error| self.client_error(error))?;
+                        let found = self.find_leases(&prefix, count).await?;
                         if !found.is_empty() {
                             head.forget();
                             let leases = self.lease_nodes(found);
@@ -532,6 +530,17 @@ impl Leases {
     fn create_op(&self, prefix: &str) -> Op {
         let data = self.options.node_data(&self.queue.client);
         Op::create(prefix, data, CreateMode::EphemeralSequential)
+    }
+
+    /// Returns the leases that a transaction without a reply has created. If a server refuses the
+    /// search, they may exist without an owner, so the sweeper has to look for them.
+    async fn find_leases(&self, prefix: &str, count: u32) -> Result<Vec<Created>, LockError> {
+        let client = &self.queue.client;
+        let found = find_own_sequential(client, prefix, count as usize).await;
+        if found.is_err() {
+            OrphanNode::late(client, prefix, Reservation::default()).sequential().sweep();
+        }
+        found.map_err(|error| self.client_error(error))
     }
 
     /// Leaves the leases with this prefix to the sweeper, if an attempt to create them may be late.

@@ -183,6 +183,45 @@ async fn lease_of_a_late_request_does_not_keep_the_permit() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn lease_whose_reply_was_lost_is_deleted_once_the_leases_can_be_listed() {
+    let race = Race::start().await;
+    let acquiring = semaphore(&race).await.acquire();
+    let lost_reply = race.wire.before(OpCode::Multi, 1, async || {
+        race.restrict(LEASES, Perms::CREATE | Perms::ADMIN).await;
+        race.wire.cut_before_reply(OpCode::Multi);
+    });
+    let (permit, ()) = tokio::join!(soon(acquiring), lost_reply);
+    permit.unwrap_err();
+
+    race.restrict(LEASES, Perms::ALL).await;
+    soon(Semaphore::new(&race.other, SEMAPHORE, 1).acquire())
+        .await
+        .unwrap()
+        .release()
+        .await
+        .unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_of_a_failed_downgrade_is_deleted_once_it_can_be_read() {
+    let race = Race::start().await;
+    race.other.ensure_path(LOCK, Parents::Persistent).await.unwrap();
+    let writer = ReadWriteLock::new(&race.client, LOCK).write().await.unwrap();
+
+    race.wire.cut_before_reply(OpCode::Multi);
+    let refusal = race.wire.before(OpCode::Sync, 1, async || {
+        let successor = race.child(LOCK, "READ").await;
+        race.restrict(&successor, Perms::ADMIN).await;
+        successor
+    });
+    let (reader, successor) = tokio::join!(soon(writer.downgrade()), refusal);
+    reader.unwrap_err();
+
+    race.restrict(&successor, Perms::ALL).await;
+    children_are(&race.other, 0).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn strict_permit_is_not_handed_out_after_its_lease_was_deleted() {
     let race = Race::start().await;
     let mut acquiring = pin!(semaphore(&race).await.with_options(strict()).acquire());
