@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf};
 use tokio::sync::watch;
 use tokio::time::sleep;
-use znode::proto::multi::MultiRequest;
+use znode::proto::multi::{MultiRequest, MultiResponse, MultiResult};
 use znode::proto::requests::ReadRequest;
 use znode::proto::{
     ConnectRequest, Decoder, ErrorCode, JutePut, OpCode, ReplyHeader, RequestHeader, Xid, Zxid,
@@ -80,6 +80,10 @@ struct Control {
     /// A text in the replies and notifications, and another one of the same length that replaces
     /// it.
     renamed: Option<(&'static str, &'static str)>,
+    /// The replies to successful transactions have only results of checks.
+    mistypes_results: bool,
+    /// The transactions whose replies are still to be changed in that way.
+    mistyped: Vec<Xid>,
     /// The request before or after whose reply the connections are cut.
     cut_off: Option<(Xid, CutPoint)>,
     /// The numbers of the requests that the server seems to throttle.
@@ -264,6 +268,11 @@ impl Wire {
         self.update(|control| control.renamed = Some((from, to)));
     }
 
+    /// Makes the server seem to reply to each operation of a successful transaction as to a check.
+    pub fn mistype_results(&self) {
+        self.update(|control| control.mistypes_results = true);
+    }
+
     /// Returns the number of connection attempts.
     pub fn attempts(&self) -> usize {
         self.counts.borrow().attempts
@@ -423,6 +432,9 @@ impl Wire {
             if self.control.borrow().unlearned.iter().any(|op| op.code() == header.op) {
                 frame[4..8].copy_from_slice(&UNKNOWN_OP.to_be_bytes());
             }
+            if self.control.borrow().mistypes_results && header.op == OpCode::Multi.code() {
+                self.update(|control| control.mistyped.push(header.xid));
+            }
             self.discard_if_throttled(header.xid, &mut frame);
             if write_frame(&mut to, &frame).await.is_err() {
                 // The server has closed the connection, but its last replies are possibly still in
@@ -458,6 +470,7 @@ impl Wire {
             }
             if answered {
                 self.refuse_if_discarded(&mut frame);
+                self.mistype_if_due(&mut frame);
             }
             answered = true;
             self.rename_in(&mut frame);
@@ -492,6 +505,23 @@ impl Wire {
             self.control.send_modify(|control| control.discarded.retain(|xid| *xid != header.xid));
             frame.clear();
             frame.put(&ReplyHeader { error: ErrorCode::ThrottledOp, ..header });
+        }
+    }
+
+    fn mistype_if_due(&self, frame: &mut Vec<u8>) {
+        let mut decoder = Decoder::new(frame);
+        let Ok(header) = decoder.read::<ReplyHeader>() else { return };
+        if self.control.borrow().mistyped.contains(&header.xid) {
+            self.update(|control| control.mistyped.retain(|xid| *xid != header.xid));
+            let reply: MultiResponse<'_> = decoder.read().expect("the reply to a transaction");
+            if matches!(reply.results.first(), Some(MultiResult::Error(_))) {
+                return;
+            }
+
+            let results = vec![MultiResult::Check; reply.results.len()];
+            frame.clear();
+            frame.put(&header);
+            frame.put(&MultiResponse { results });
         }
     }
 

@@ -113,6 +113,7 @@ impl LockQueue {
             match reply {
                 Ok(results) => {
                     let Some(OpResult::Created(created)) = results.get(1) else {
+                        self.sweep_successor(&path);
                         return Err(LockError::unexpected(&self.path));
                     };
                     return Ok((path, created.stat.czxid));
@@ -169,12 +170,17 @@ impl LockQueue {
             Err(_) => true,
         };
         if may_be_orphan {
-            let reservation = Reservation::existing(&self.client, path);
-            OrphanNode::late(&self.client, path, reservation).sweep();
+            self.sweep_successor(path);
         }
 
         let found = found.map_err(|error| self.exchange_error(error))?;
         Ok(found.map(|stat| stat.czxid))
+    }
+
+    /// Leaves a new queue node that may exist without an owner to the sweeper.
+    fn sweep_successor(&self, path: &str) {
+        let reservation = Reservation::existing(&self.client, path);
+        OrphanNode::late(&self.client, path, reservation).sweep();
     }
 }
 

@@ -490,7 +490,12 @@ impl Leases {
                         OpResult::Created(created) => Some(created),
                         _ => None,
                     });
-                    return Ok(Some(self.lease_nodes(created)));
+                    let leases = self.lease_nodes(created);
+                    if leases.len() != count as usize {
+                        self.sweep_leases(&prefix);
+                        return Err(LockError::unexpected(&self.semaphore));
+                    }
+                    return Ok(Some(leases));
                 }
                 // The node at the head is missing.
                 Err(error) if error.kind() == ErrorKind::NoNode && error.op_index() == Some(0) => {
@@ -535,10 +540,9 @@ impl Leases {
     /// Returns the leases that a transaction without a reply has created. If a server refuses the
     /// search, they may exist without an owner, so the sweeper has to look for them.
     async fn find_leases(&self, prefix: &str, count: u32) -> Result<Vec<Created>, LockError> {
-        let client = &self.queue.client;
-        let found = find_own_sequential(client, prefix, count as usize).await;
+        let found = find_own_sequential(&self.queue.client, prefix, count as usize).await;
         if found.is_err() {
-            OrphanNode::late(client, prefix, Reservation::default()).sequential().sweep();
+            self.sweep_leases(prefix);
         }
         found.map_err(|error| self.client_error(error))
     }
@@ -547,10 +551,14 @@ impl Leases {
     /// Only one attempt can delete the node at the head. That may be a late one, whose leases then
     /// have no owner.
     fn sweep_late_leases(&self, prefix: &str, first_sent_at: SendMark) {
-        let client = &self.queue.client;
-        if first_sent_at.may_be_late(client) {
-            OrphanNode::late(client, prefix, Reservation::default()).sequential().sweep();
+        if first_sent_at.may_be_late(&self.queue.client) {
+            self.sweep_leases(prefix);
         }
+    }
+
+    /// Leaves the leases with this prefix to the sweeper.
+    fn sweep_leases(&self, prefix: &str) {
+        OrphanNode::late(&self.queue.client, prefix, Reservation::default()).sequential().sweep();
     }
 
     /// Returns the handles of leases that exist.

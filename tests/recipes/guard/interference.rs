@@ -72,3 +72,15 @@ async fn guarded_write_with_results_of_the_wrong_type_has_an_unknown_outcome() {
         assert_eq!((error.kind(), error.outcome()), (LockErrorKind::Protocol, Outcome::Unknown));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn guarded_writes_without_their_results_have_an_unknown_outcome() {
+    let race = Race::start().await;
+    let guard = Mutex::new(&race.client, LOCK).lock().await.unwrap();
+    race.wire.mistype_results();
+
+    let created = soon(guard.client().create("/a", "", CreateMode::Persistent)).await;
+    assert_eq!(created.unwrap_err().outcome(), Outcome::Unknown);
+    let written = soon(guard.client().set_data("/a", "", Version::ANY)).await;
+    assert_eq!(written.unwrap_err().outcome(), Outcome::Unknown);
+}
