@@ -11,7 +11,7 @@ use znode::{
 use znode_testing::{InstanceSpec, Release, TestingServer};
 
 use crate::fixture::{Fixture, disconnect, readmit, reconnect, soon};
-use znode_tests::support::Wire;
+use znode_tests::support::{Wire, connect_wired};
 
 const PERSISTENT: CreateMode = CreateMode::Persistent;
 
@@ -204,4 +204,18 @@ async fn a_multi_can_create_nodes_on_an_old_server() {
     let error = soon(client.multi([Op::create("/d", "", CreateMode::Container)])).await;
     assert_eq!(error.unwrap_err().kind(), ErrorKind::Marshalling);
     assert_eq!(soon(client.exists("/d")).await.unwrap(), None);
+}
+
+/// ClickHouse Keeper may end the session at a request that it does not know.
+#[tokio::test]
+async fn client_does_not_check_the_watches_of_a_server_that_lacks_newer_operations() {
+    let server = TestingServer::start().await.unwrap();
+    let (client, wire) = connect_wired(&server).await;
+    wire.unlearn(OpCode::Create2);
+    soon(client.create("/a", "", PERSISTENT)).await.unwrap();
+
+    let _recursive = soon(client.add_watch("/a", AddWatchMode::PersistentRecursive)).await.unwrap();
+    let _plain = soon(client.add_watch("/a", AddWatchMode::Persistent)).await.unwrap();
+    soon(client.sync("/")).await.unwrap();
+    assert_eq!(wire.count(OpCode::CheckWatches), 0);
 }

@@ -92,6 +92,18 @@ async fn session_can_be_replaced_while_most_servers_are_unreachable() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn resumed_session_does_not_replace_itself() {
+    let server = TestingServer::start().await.unwrap();
+    let earlier = holds_a_node(&server).await;
+    outlast(&server, &earlier).await;
+
+    let ticket = SessionTicket::of(&earlier);
+    let client =
+        options(&server).resume(ticket.clone()).replace(ticket).connect("a").await.unwrap();
+    assert!(client.exists("/held").await.unwrap().is_some());
+}
+
+#[tokio::test(start_paused = true)]
 async fn replacing_an_expired_session_causes_no_delay() {
     let server = TestingServer::start().await.unwrap();
     let earlier = holds_a_node(&server).await;

@@ -57,6 +57,16 @@ async fn node_whose_version_has_wrapped_around_is_written() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn write_at_a_wrapped_version_without_its_result_has_an_unknown_outcome() {
+    let (client, mut peer, _script) = Script::connected().await;
+    let read = Stat { version: Version(-1), ..Stat::default() };
+    let writing = spawn(async move { client.set_data_proven("/a", "", &read).await });
+
+    send_results(&mut peer, vec![MultiResult::Check; 2]).await;
+    assert_eq!(soon(writing).await.unwrap().unwrap_err().outcome(), Outcome::Unknown);
+}
+
+#[tokio::test(start_paused = true)]
 async fn multi_read_refuses_too_few_results_and_those_of_writes() {
     let (client, mut peer, _script) = Script::connected().await;
     for results in [vec![], vec![MultiResult::Check]] {

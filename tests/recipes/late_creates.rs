@@ -67,3 +67,21 @@ async fn search_for_the_late_claim_of_a_dropped_take_spares_the_next_claim() {
     sleep(Duration::from_secs(10)).await; // virtual: the clock is paused
     soon(delivery.ack()).await.unwrap();
 }
+
+#[tokio::test(start_paused = true)]
+async fn claim_of_another_worker_is_not_mistaken_for_a_late_one() {
+    let race = Race::start().await;
+    let (ours, theirs) = (Queue::new(&race.client, "/jobs"), Queue::new(&race.other, "/jobs"));
+    ours.put("item").await.unwrap();
+
+    let taking = spawn(async move { ours.try_take().await });
+    let silence = race.wire.before(OpCode::Multi, 1, async || {
+        race.wire.until_attempts(2).await;
+        race.wire.cut();
+    });
+    silence.await;
+    let delivery = race.wire.before(OpCode::Multi, 1, async || theirs.take().await.unwrap()).await;
+
+    assert!(soon(taking).await.unwrap().unwrap().is_none());
+    soon(delivery.ack()).await.unwrap();
+}

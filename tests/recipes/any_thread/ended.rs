@@ -1,15 +1,18 @@
 //! Handles whose background tasks end without them, with their runtime or their supervisor.
 
 use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Context, Wake, Waker};
 
 use futures::StreamExt;
 use futures::executor::block_on;
 use tokio::runtime::Builder;
+use tokio::sync::Notify;
 use znode::proto::OpCode;
-use znode::{ConnectOptions, ErrorKind, Outcome, RetryPolicy, Supervisor};
+use znode::{Client, ConnectOptions, ErrorKind, Outcome, RetryPolicy, Supervisor};
 use znode_recipes::{
-    Configuration, Discovery, LeaderEvent, LeaderLatch, LockErrorKind, MultiLock, Mutex, NodeState,
-    PersistentNode, Queue, Strategy,
+    CloseMode, Configuration, Discovery, LeaderEvent, LeaderLatch, LockErrorKind, MultiLock, Mutex,
+    NodeState, Partitioner, PersistentNode, Queue, ReadWriteLock, ShardedQueue, Strategy,
 };
 use znode_tests::support::{GUARD, is_pending};
 
@@ -38,6 +41,7 @@ fn candidacies_and_nodes_report_the_end_of_their_runtime() {
         assert!(matches!(events.last(), Some(LeaderEvent::Failed(_))), "{events:?}");
         for candidacy in [leader, waiting, latch.join()] {
             assert!(block_on(candidacy.until_leader()).is_err());
+            assert!(block_on(candidacy.leave(CloseMode::Silent)).is_err());
         }
         assert!(matches!(node.state(), NodeState::Failed(_)));
         assert!(matches!(block_on(node.states().recv()), Some(NodeState::Failed(_))));
@@ -157,5 +161,72 @@ fn writes_whose_tasks_end_with_the_runtime_have_an_unknown_outcome() {
         assert_eq!(block_on(releasing).unwrap_err().outcome(), Outcome::Unknown);
         assert_eq!(block_on(putting).unwrap_err().outcome(), Outcome::Unknown);
         assert_eq!(block_on(queue.put("third")).unwrap_err().outcome(), Outcome::NotSent);
+    });
+}
+
+#[test]
+fn calls_whose_tasks_end_with_the_runtime_return_errors() {
+    on_plain_thread(|| {
+        let server = start();
+        let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+        let client = runtime.block_on(server.connect()).unwrap();
+        let reader = runtime.block_on(ReadWriteLock::new(&client, "/a").read()).unwrap();
+        let writer = runtime.block_on(ReadWriteLock::new(&client, "/b").write()).unwrap();
+        let partitioner = Partitioner::new(&client, "/tables", ["a"]).unwrap();
+        let share = runtime.block_on(partitioner.join("member")).unwrap();
+        let queue = ShardedQueue::new(&client, "/jobs");
+
+        let mut upgrading = pin!(reader.try_upgrade());
+        let mut downgrading = pin!(writer.downgrade());
+        let mut putting = pin!(queue.put("item"));
+        assert!(is_pending(&mut upgrading) && is_pending(&mut downgrading));
+        assert!(is_pending(&mut putting));
+        drop(runtime);
+
+        assert_eq!(block_on(upgrading).unwrap_err().kind(), LockErrorKind::LockLost);
+        assert_eq!(block_on(downgrading).unwrap_err().kind(), LockErrorKind::LockLost);
+        assert_eq!(block_on(putting).unwrap_err().outcome(), Outcome::NotSent);
+        assert!(block_on(share.leave()).is_err());
+    });
+}
+
+/// A waker that blocks the waking task until the task of a session has ended.
+struct BlockingWaker {
+    client: Client,
+    woken: Notify,
+}
+
+impl Wake for BlockingWaker {
+    fn wake(self: Arc<Self>) {
+        self.woken.notify_one();
+        block_on(self.client.states().count());
+    }
+}
+
+/// One worker of the runtime ends the session's task while another one runs the candidacy's. A
+/// thread of the application may still act as the leader then.
+#[test]
+fn leader_that_is_deposed_by_the_end_of_its_runtime_keeps_its_node_until_it_is_dropped() {
+    on_plain_thread(|| {
+        let server = start();
+        let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
+        let client = runtime.block_on(server.connect()).unwrap();
+        let other = LeaderLatch::new(&block_on(server.connect()).unwrap(), LOCK);
+        let first = block_on(other.lead()).unwrap();
+        let candidacy = LeaderLatch::new(&client, LOCK).join();
+
+        let mut events = candidacy.events();
+        let blocking = Arc::new(BlockingWaker { client, woken: Notify::new() });
+        let waker = Waker::from(Arc::clone(&blocking));
+        assert!(events.poll_next_unpin(&mut Context::from_waker(&waker)).is_pending());
+        drop(first);
+        block_on(blocking.woken.notified());
+        drop(runtime);
+
+        let events: Vec<_> = block_on(events.collect());
+        assert!(matches!(events[1], LeaderEvent::Deposed { .. }), "{events:?}");
+        assert!(block_on(other.leader()).unwrap().is_some());
+        drop(candidacy);
+        drop(block_on(other.lead()).unwrap());
     });
 }

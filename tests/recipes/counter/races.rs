@@ -8,7 +8,7 @@ use futures::FutureExt;
 use tokio::runtime::Builder;
 use tokio::time::sleep;
 use znode::proto::OpCode;
-use znode::{Client, ConnectOptions, Outcome, Version};
+use znode::{Client, ConnectOptions, Op, Outcome, Version};
 use znode_recipes::{CachedCounter, RecipeError};
 use znode_testing::TestingServer;
 use znode_tests::support::CutPoint;
@@ -78,6 +78,21 @@ async fn forced_set_is_repeated_if_its_witness_was_deleted() {
     })
     .await;
     assert!(result.unwrap() > 0 && last_write > write);
+}
+
+#[tokio::test(start_paused = true)]
+async fn forced_set_recreates_a_counter_that_was_deleted() {
+    let (_, write) = forced_set(async |_, _| {}).await;
+    let (result, _) = forced_set(async |wire, other| {
+        // By now, the counter's children are a witness and the call's turn.
+        wire.drop_after(write - 4, pending::<()>()).await;
+        let children = other.get_children(COUNTER).await.unwrap();
+        let paths = children.iter().map(|name| format!("{COUNTER}/{name}")).chain([COUNTER.into()]);
+        wire.drop_after(write - 1, pending::<()>()).await;
+        other.multi(paths.map(|path| Op::delete(&path, Version::ANY))).await.unwrap();
+    })
+    .await;
+    result.unwrap();
 }
 
 #[tokio::test(start_paused = true)]

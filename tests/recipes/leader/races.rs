@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use tokio::sync::Notify;
 use znode::proto::OpCode;
-use znode::{ConnectOptions, ErrorKind, Parents, Perms, Supervisor, Version};
+use znode::{ConnectOptions, CreateMode, ErrorKind, Parents, Perms, Supervisor, Version};
 use znode_recipes::{ColdStandby, LeaderLatch, LeaderSelector, PeriodicJob};
 use znode_tests::support::{Capture, run_one_period};
 
@@ -82,6 +82,16 @@ async fn events_that_begin_during_a_disconnection_report_a_suspect_leadership() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn wait_for_a_suspect_leadership_ends_with_the_session() {
+    let race = Race::start().await;
+    let candidacy = LeaderLatch::new(&race.client, LOCK).join();
+    soon(candidacy.until_leader()).await.unwrap();
+    disconnect(&race.client, &race.wire).await;
+
+    assert!(soon(candidacy.until_leader()).await.unwrap_err().is_session_over());
+}
+
+#[tokio::test(start_paused = true)]
 async fn cold_standby_ignores_a_job_that_is_deleted_before_it_is_acquired() {
     let race = Race::start().await;
     race.other.ensure_path("/jobs/import", Parents::Persistent).await.unwrap();
@@ -114,6 +124,30 @@ async fn job_continues_if_its_lock_is_deleted_before_a_write() {
 
     assert_eq!(race.other.exists("/job/checkpoint").await.unwrap(), None);
     assert_waits(&mut running).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn job_waits_for_the_correction_of_a_checkpoint_that_is_damaged_before_its_turn() {
+    const HOUR: Duration = Duration::from_secs(3600);
+    const CHECKPOINT: &str = "/job/checkpoint";
+    const LONG_AGO: &str = "2020-01-01T00:00:00Z";
+
+    let Race { server, wire, other, .. } = Race::start().await;
+    other.ensure_path("/job", Parents::Persistent).await.unwrap();
+    other.create(CHECKPOINT, LONG_AGO, CreateMode::Persistent).await.unwrap();
+    let options = ConnectOptions::new().connector(wire.clone());
+    let supervisor = Supervisor::connect(options, &server.connect_string()).await.unwrap();
+    let job = PeriodicJob::supervised(&supervisor, "/job", |time| time + HOUR, HOUR);
+
+    let mut running = pin!(run_one_period(&job));
+    let damage = wire.before(OpCode::Create2, 1, async || {
+        other.set_data(CHECKPOINT, "yesterday", Version::ANY).await.unwrap();
+    });
+    tokio::join!(assert_waits(&mut running), damage);
+    assert_eq!(other.get_data(CHECKPOINT).await.unwrap().0, "yesterday");
+
+    other.set_data(CHECKPOINT, LONG_AGO, Version::ANY).await.unwrap();
+    soon(running).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]

@@ -5,12 +5,18 @@
 use std::future::Future;
 use std::time::Duration;
 
-use tokio::time::{Instant, timeout};
+use futures::FutureExt;
+use tokio::runtime::Builder;
+use tokio::time::{Instant, advance, timeout};
 use znode::{Client, ConnectOptions, State, Version};
-use znode_recipes::{GuardState, LostReason, Mutex, Progress, Queue, RecipeErrorKind, SimpleQueue};
+use znode_recipes::{
+    GuardState, LockErrorKind, LostReason, MultiLock, Mutex, Progress, Queue, RecipeErrorKind,
+    SimpleQueue,
+};
 use znode_testing::TestingServer;
 
 use crate::fixture::LOCK;
+use crate::race::assert_waits;
 use znode_tests::support::{Wire, size, spawn};
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -213,4 +219,34 @@ async fn processed_item_is_removed_although_the_acknowledgement_times_out() {
     wire.resume();
     assert!(patiently(queue.take_timeout(HOUR)).await.unwrap().is_none());
     assert_eq!(queue.item_count().await.unwrap(), 0);
+}
+
+/// After a pause of the process, the grant of the last lock can be handled before the timer that
+/// reports the loss of the first one.
+#[test]
+fn multi_lock_is_not_handed_out_if_its_first_lock_became_overdue_in_a_pause() {
+    // Timers fire only when no task can continue.
+    let runtime = Builder::new_current_thread()
+        .enable_all()
+        .start_paused(true)
+        .event_interval(u32::MAX)
+        .build();
+    runtime.unwrap().block_on(async {
+        // This server gets no request after the pause, so it does not report the expiry.
+        let idle = TestingServer::start().await.unwrap();
+        let options = ConnectOptions::new().session_timeout(HALF_MINUTE / 6);
+        let brief = options.connector(idle.connector()).connect("a").await.unwrap();
+        let server = TestingServer::start().await.unwrap();
+        let last = Mutex::new(&connect(&server).await.0, "/b");
+        let holder = last.lock().await.unwrap();
+        let mut locking =
+            spawn(MultiLock::new().mutex(&Mutex::new(&brief, "/a")).mutex(&last).lock());
+        assert_waits(&mut locking).await;
+
+        // The first poll moves the clock. Waiting for the rest would let the timers fire.
+        advance(brief.session_timeout()).now_or_never();
+        drop(holder);
+        assert_eq!(patiently(locking).await.unwrap().unwrap_err().kind(), LockErrorKind::LockLost);
+        drop(patiently(last.lock()).await.unwrap());
+    });
 }

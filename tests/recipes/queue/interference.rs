@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use znode::proto::OpCode;
 use znode::{ErrorKind, Outcome, Parents, Perms, State, Version};
-use znode_recipes::{Item, Queue, SimpleQueue};
+use znode_recipes::{Item, Queue, ShardedQueue, SimpleQueue};
 use znode_tests::support::{Capture, spawn};
 
 use super::{CLAIMS, QUEUE, next, no_claims_left, queue};
@@ -159,4 +159,42 @@ async fn item_is_delivered_although_the_server_refuses_the_check_of_its_delay() 
     queue(&race.other).put("a").await.unwrap();
     race.restrict(CLAIMS, Perms::READ | Perms::CREATE).await;
     assert_eq!(next(&queue(&race.client)).await.data(), b"a");
+}
+
+#[tokio::test(start_paused = true)]
+async fn claim_with_results_of_the_wrong_type_is_released() {
+    let race = Race::start().await;
+    let other = queue(&race.other);
+    other.put("a").await.unwrap();
+
+    race.wire.mistype_results();
+    drop(next(&queue(&race.client)).await);
+    assert_eq!(next(&other).await.data(), b"a");
+}
+
+#[tokio::test(start_paused = true)]
+async fn first_put_succeeds_although_the_empty_parent_of_the_shards_is_deleted() {
+    let race = Race::start().await;
+    let queue = ShardedQueue::new(&race.client, QUEUE);
+    let deletion =
+        race.wire.before(OpCode::GetData, 1, async || delete(&race.other, QUEUE).await.unwrap());
+
+    let (put, ()) = tokio::join!(soon(queue.put("a")), deletion);
+    put.unwrap();
+    assert_eq!(soon(queue.take()).await.unwrap().data(), b"a");
+}
+
+#[tokio::test(start_paused = true)]
+async fn put_reports_that_its_only_shard_was_deleted() {
+    let race = Race::start().await;
+    let queue = ShardedQueue::new(&race.client, QUEUE);
+    // The third list follows the creation of the shard.
+    let deletion = race.wire.before(OpCode::GetChildren, 3, async || {
+        delete(&race.other, &race.child(QUEUE, "queue").await).await.unwrap();
+    });
+
+    let (put, ()) = tokio::join!(soon(queue.put("a")), deletion);
+    assert_ne!(put.unwrap_err().outcome(), Outcome::Unknown);
+    assert!(soon(queue.try_take()).await.unwrap().is_none());
+    soon(queue.put("a")).await.unwrap();
 }

@@ -1,10 +1,13 @@
 //! A worker whose future is not polled does not keep items from other workers.
 
+use std::pin::pin;
 use std::time::Duration;
 
+use tokio::time::timeout;
 use znode_recipes::{Queue, ShardedQueue, SimpleQueue};
 
 use crate::fixture::{Fixture, is_pending, soon};
+use crate::race::Race;
 
 /// The client that has waited the longest has a session, but its future is never polled.
 #[tokio::test]
@@ -66,4 +69,17 @@ async fn unpolled_future_does_not_block_queue_items_for_other_tasks() {
     assert_eq!(two.unwrap(), b"two");
     assert_eq!(three.unwrap().data(), b"three");
     drop(idle);
+}
+
+#[tokio::test(start_paused = true)]
+async fn task_beside_an_unpolled_future_keeps_searching_empty_shards() {
+    let race = Race::start().await;
+    let queue = ShardedQueue::new(&race.client, "/queues/all");
+    let mut idle = pin!(queue.take());
+    assert!(is_pending(&mut idle));
+
+    let mut taking = pin!(queue.take());
+    assert!(timeout(Duration::from_secs(10), &mut taking).await.is_err());
+    queue.put("a").await.unwrap();
+    assert_eq!(soon(taking).await.unwrap().data(), b"a");
 }
