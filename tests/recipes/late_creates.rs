@@ -71,7 +71,8 @@ async fn search_for_the_late_claim_of_a_dropped_take_spares_the_next_claim() {
 #[tokio::test(start_paused = true)]
 async fn claim_of_another_worker_is_not_mistaken_for_a_late_one() {
     let race = Race::start().await;
-    let (ours, theirs) = (Queue::new(&race.client, "/jobs"), Queue::new(&race.other, "/jobs"));
+    let ours = Queue::new(&race.client, "/jobs");
+    let theirs = Queue::new(&race.other, "/jobs");
     ours.put("item").await.unwrap();
 
     let taking = spawn(async move { ours.try_take().await });

@@ -491,6 +491,7 @@ impl Leases {
                         _ => None,
                     });
                     let leases = self.lease_nodes(created);
+                    // Results of the wrong type do not name their leases, which may still exist.
                     if leases.len() != count as usize {
                         self.sweep_leases(&prefix);
                         return Err(LockError::unexpected(&self.semaphore));

@@ -81,7 +81,7 @@ async fn forced_set_is_repeated_if_its_witness_was_deleted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn forced_set_recreates_a_counter_that_was_deleted() {
+async fn forced_set_succeeds_although_the_counter_was_deleted() {
     let (_, write) = forced_set(async |_, _| {}).await;
     let (result, _) = forced_set(async |wire, other| {
         // By now, the counter's children are a witness and the call's turn.

@@ -252,6 +252,17 @@ async fn downgrade_with_results_of_the_wrong_type_leaves_no_node() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn upgrade_with_results_of_the_wrong_type_leaves_no_node() {
+    let race = Race::start().await;
+    race.other.ensure_path(LOCK, Parents::Persistent).await.unwrap();
+    let reader = ReadWriteLock::new(&race.client, LOCK).read().await.unwrap();
+
+    race.wire.mistype_results();
+    assert_eq!(soon(reader.try_upgrade()).await.unwrap_err().kind(), LockErrorKind::Protocol);
+    children_are(&race.other, 0).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn permit_with_results_of_the_wrong_type_leaves_no_lease() {
     let race = Race::start().await;
     let semaphore = semaphore(&race).await;

@@ -9,7 +9,7 @@ use znode_tests::support::GUARD;
 use crate::race::Race;
 
 #[tokio::test(start_paused = true)]
-async fn no_recipe_panics_or_hangs() {
+async fn recipes_other_than_hot_standby_neither_panic_nor_hang() {
     // The work of this use asks for another term until its write succeeds.
     for recipe in USES.iter().filter(|recipe| recipe.name != "hot_standby") {
         let race = Race::start().await;
