@@ -22,6 +22,7 @@ mod transaction_log;
 mod waiting;
 mod wire;
 mod witness;
+mod wrong_results;
 
 pub use addresses::{Addresses, Silent};
 pub use apache::{Apache, ApacheEnsemble, zookeeper_script};
@@ -43,3 +44,4 @@ pub use waiting::{
 };
 pub use wire::{CutPoint, Handshake, Wire};
 pub use witness::is_fence;
+pub use wrong_results::WrongResults;

@@ -11,14 +11,14 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf};
 use tokio::sync::watch;
 use tokio::time::sleep;
-use znode::proto::multi::{MultiRequest, MultiResponse, MultiResult};
+use znode::proto::multi::MultiRequest;
 use znode::proto::requests::ReadRequest;
 use znode::proto::{
     ConnectRequest, Decoder, ErrorCode, JutePut, OpCode, ReplyHeader, RequestHeader, Xid, Zxid,
 };
 use znode::{Connecting, Connector, HostPort, SessionId, TcpConnector, Transport};
 
-use super::soon;
+use super::{WrongResults, soon};
 
 /// How many bytes the buffer between the client and this connector holds. When it is full, the
 /// client's writes wait.
@@ -80,10 +80,10 @@ struct Control {
     /// A text in the replies and notifications, and another one of the same length that replaces
     /// it.
     renamed: Option<(&'static str, &'static str)>,
-    /// The replies to successful transactions have only results of checks.
-    mistypes_results: bool,
+    /// How the replies to successful transactions are changed.
+    wrong_results: Option<WrongResults>,
     /// The transactions whose replies are still to be changed in that way.
-    mistyped: Vec<Xid>,
+    altered: Vec<Xid>,
     /// The request before or after whose reply the connections are cut.
     cut_off: Option<(Xid, CutPoint)>,
     /// The numbers of the requests that the server seems to throttle.
@@ -268,9 +268,9 @@ impl Wire {
         self.update(|control| control.renamed = Some((from, to)));
     }
 
-    /// Makes the server seem to reply to each operation of a successful transaction as to a check.
-    pub fn mistype_results(&self) {
-        self.update(|control| control.mistypes_results = true);
+    /// Makes the server seem to reply to each successful transaction with wrong results.
+    pub fn alter_results(&self, wrong_results: WrongResults) {
+        self.update(|control| control.wrong_results = Some(wrong_results));
     }
 
     /// Returns the number of connection attempts.
@@ -432,8 +432,8 @@ impl Wire {
             if self.control.borrow().unlearned.iter().any(|op| op.code() == header.op) {
                 frame[4..8].copy_from_slice(&UNKNOWN_OP.to_be_bytes());
             }
-            if self.control.borrow().mistypes_results && header.op == OpCode::Multi.code() {
-                self.update(|control| control.mistyped.push(header.xid));
+            if self.control.borrow().wrong_results.is_some() && header.op == OpCode::Multi.code() {
+                self.update(|control| control.altered.push(header.xid));
             }
             self.discard_if_throttled(header.xid, &mut frame);
             if write_frame(&mut to, &frame).await.is_err() {
@@ -470,7 +470,7 @@ impl Wire {
             }
             if answered {
                 self.refuse_if_discarded(&mut frame);
-                self.mistype_if_due(&mut frame);
+                self.alter_if_due(&mut frame);
             }
             answered = true;
             self.rename_in(&mut frame);
@@ -508,20 +508,12 @@ impl Wire {
         }
     }
 
-    fn mistype_if_due(&self, frame: &mut Vec<u8>) {
-        let mut decoder = Decoder::new(frame);
-        let Ok(header) = decoder.read::<ReplyHeader>() else { return };
-        if self.control.borrow().mistyped.contains(&header.xid) {
-            self.update(|control| control.mistyped.retain(|xid| *xid != header.xid));
-            let reply: MultiResponse<'_> = decoder.read().expect("the reply to a transaction");
-            if matches!(reply.results.first(), Some(MultiResult::Error(_))) {
-                return;
-            }
-
-            let results = vec![MultiResult::Check; reply.results.len()];
-            frame.clear();
-            frame.put(&header);
-            frame.put(&MultiResponse { results });
+    fn alter_if_due(&self, frame: &mut Vec<u8>) {
+        let Some(wrong_results) = self.control.borrow().wrong_results.clone() else { return };
+        let Ok(header) = Decoder::new(frame).read::<ReplyHeader>() else { return };
+        if self.control.borrow().altered.contains(&header.xid) {
+            self.update(|control| control.altered.retain(|xid| *xid != header.xid));
+            *frame = wrong_results.alter(frame);
         }
     }
 

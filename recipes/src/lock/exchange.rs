@@ -2,7 +2,9 @@
 //! sequence number, so that the client keeps its place in the queue.
 
 use znode::__private::{OrphanNode, SendMark, find_own};
-use znode::{CreateMode, Error, ErrorKind, Op, OpResult, Resends, Reservation, Version, Zxid};
+use znode::{
+    CreateMode, Error, ErrorKind, Op, OpResult, Outcome, Resends, Reservation, Version, Zxid,
+};
 
 use super::acquire::LockQueue;
 use crate::error::LockError;
@@ -141,10 +143,13 @@ impl LockQueue {
                     {
                         return Ok((path, czxid));
                     }
-                    resends
-                        .pause(client, error)
-                        .await
-                        .map_err(|error| self.exchange_error(error))?;
+
+                    if let Err(error) = resends.pause(client, error).await {
+                        if error.outcome() == Outcome::Unknown {
+                            self.sweep_successor(&path);
+                        }
+                        return Err(self.exchange_error(error));
+                    }
                 }
             }
         }

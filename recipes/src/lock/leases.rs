@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use znode::__private::{OrphanNode, SendMark, check_transaction, find_own_sequential};
 use znode::{
-    ChildNames, CreateMode, Created, Error, ErrorKind, Op, OpResult, Path, Reply, Resends,
+    ChildNames, CreateMode, Created, Error, ErrorKind, Op, OpResult, Outcome, Path, Reply, Resends,
     Reservation, Version,
 };
 
@@ -485,18 +485,19 @@ impl Leases {
             let creates = (0..count).map(|_| self.create_op(&prefix));
             match client.multi(std::iter::once(delete_head).chain(creates)).await {
                 Ok(results) => {
-                    head.forget();
                     let created = results.into_iter().filter_map(|result| match result {
                         OpResult::Created(created) => Some(created),
                         _ => None,
                     });
-                    let leases = self.lease_nodes(created);
-                    // Results of the wrong type do not name their leases, which may still exist.
-                    if leases.len() != count as usize {
+                    let created: Vec<Created> = created.collect();
+                    // A faulty reply may omit new leases, or name ones that are in use. So its
+                    // paths get no handles, which would delete their nodes when they are dropped.
+                    if created.len() != count as usize {
                         self.sweep_leases(&prefix);
                         return Err(LockError::unexpected(&self.semaphore));
                     }
-                    return Ok(Some(leases));
+                    head.forget();
+                    return Ok(Some(self.lease_nodes(created)));
                 }
                 // The node at the head is missing.
                 Err(error) if error.kind() == ErrorKind::NoNode && error.op_index() == Some(0) => {
@@ -524,7 +525,11 @@ impl Leases {
                     }
 
                     if let Err(error) = resends.pause(client, error).await {
-                        self.sweep_late_leases(&prefix, first_sent_at);
+                        if error.outcome() == Outcome::Unknown {
+                            self.sweep_leases(&prefix);
+                        } else {
+                            self.sweep_late_leases(&prefix, first_sent_at);
+                        }
                         return Err(self.client_error(error));
                     }
                 }

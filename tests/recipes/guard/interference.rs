@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 use znode::{CreateMode, Outcome, Perms, Version};
 use znode_recipes::{LockErrorKind, LockOptions, LostReason, Mutex};
+use znode_tests::support::WrongResults;
 
 use crate::fixture::{LOCK, children_are, contenders, delete, disconnect, readmit, soon};
 use crate::race::{Race, until_idle};
@@ -77,7 +78,7 @@ async fn guarded_write_with_results_of_the_wrong_type_has_an_unknown_outcome() {
 async fn guarded_writes_without_their_results_have_an_unknown_outcome() {
     let race = Race::start().await;
     let guard = Mutex::new(&race.client, LOCK).lock().await.unwrap();
-    race.wire.mistype_results();
+    race.wire.alter_results(WrongResults::AllChecks);
 
     let created = soon(guard.client().create("/a", "", CreateMode::Persistent)).await;
     assert_eq!(created.unwrap_err().outcome(), Outcome::Unknown);

@@ -241,38 +241,6 @@ async fn node_of_a_failed_upgrade_is_deleted_once_it_can_be_read() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn downgrade_with_results_of_the_wrong_type_leaves_no_node() {
-    let race = Race::start().await;
-    race.other.ensure_path(LOCK, Parents::Persistent).await.unwrap();
-    let writer = ReadWriteLock::new(&race.client, LOCK).write().await.unwrap();
-
-    race.wire.mistype_results();
-    assert_eq!(soon(writer.downgrade()).await.unwrap_err().kind(), LockErrorKind::Protocol);
-    children_are(&race.other, 0).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn upgrade_with_results_of_the_wrong_type_leaves_no_node() {
-    let race = Race::start().await;
-    race.other.ensure_path(LOCK, Parents::Persistent).await.unwrap();
-    let reader = ReadWriteLock::new(&race.client, LOCK).read().await.unwrap();
-
-    race.wire.mistype_results();
-    assert_eq!(soon(reader.try_upgrade()).await.unwrap_err().kind(), LockErrorKind::Protocol);
-    children_are(&race.other, 0).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn permit_with_results_of_the_wrong_type_leaves_no_lease() {
-    let race = Race::start().await;
-    let semaphore = semaphore(&race).await;
-
-    race.wire.mistype_results();
-    assert_eq!(soon(semaphore.acquire()).await.unwrap_err().kind(), LockErrorKind::Protocol);
-    drop(soon(Semaphore::new(&race.other, SEMAPHORE, 1).acquire()).await.unwrap());
-}
-
-#[tokio::test(start_paused = true)]
 async fn strict_permit_is_not_handed_out_after_its_lease_was_deleted() {
     let race = Race::start().await;
     let mut acquiring = pin!(semaphore(&race).await.with_options(strict()).acquire());

@@ -20,3 +20,4 @@ mod restart;
 mod semaphore;
 mod timeout;
 mod watches;
+mod wrong_results;

@@ -7,7 +7,7 @@ use futures::future::join_all;
 use znode::proto::OpCode;
 use znode::{ErrorKind, Outcome, Parents, Perms, State, Version};
 use znode_recipes::{Item, Queue, ShardedQueue, SimpleQueue};
-use znode_tests::support::{Capture, spawn};
+use znode_tests::support::{Capture, WrongResults, spawn};
 
 use super::{CLAIMS, QUEUE, next, no_claims_left, queue};
 use crate::fixture::{delete, soon, state_is};
@@ -167,7 +167,7 @@ async fn claim_with_results_of_the_wrong_type_is_released() {
     let other = queue(&race.other);
     other.put("a").await.unwrap();
 
-    race.wire.mistype_results();
+    race.wire.alter_results(WrongResults::AllChecks);
     drop(next(&queue(&race.client)).await);
     assert_eq!(next(&other).await.data(), b"a");
 }

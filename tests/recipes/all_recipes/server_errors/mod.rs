@@ -1,8 +1,8 @@
 //! Recipes whose requests a server refuses or throttles, and the permissions that they need.
 
 mod harsh_servers;
-mod mistyped;
 mod permissions;
 mod refusals;
 mod refused_deletions;
 mod throttled;
+mod wrong_results;
