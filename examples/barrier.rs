@@ -36,7 +36,8 @@ async fn main() -> Result<(), Error> {
 
     // No other client has arrived yet. This one gives up, and is not counted later.
     let impatient = DoubleBarrier::new(&coordinator, "/steps", u32::try_from(MEMBERS)?)?;
-    if impatient.enter_timeout(Duration::from_millis(5)).await?.is_none() {
+    // The limit also applies to the deletion of its node, so it has to allow for a slow server.
+    if impatient.enter_timeout(Duration::from_secs(1)).await?.is_none() {
         timeline.say(
             "coordinator",
             format!("gives up; {} members are waiting", impatient.members().await?),
