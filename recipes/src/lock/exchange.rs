@@ -145,6 +145,8 @@ impl LockQueue {
                     }
 
                     if let Err(error) = resends.pause(client, error).await {
+                        // The new node may exist, e.g. after a malformed reply. Without a guard,
+                        // it would keep the lock until the session ends.
                         if error.outcome() == Outcome::Unknown {
                             self.sweep_successor(&path);
                         }

@@ -525,6 +525,8 @@ impl Leases {
                     }
 
                     if let Err(error) = resends.pause(client, error).await {
+                        // The leases may exist, e.g. after a malformed reply. Without an owner,
+                        // they would keep their permits until the session ends.
                         if error.outcome() == Outcome::Unknown {
                             self.sweep_leases(&prefix);
                         } else {

@@ -9,9 +9,11 @@ use znode_tests::support::{GUARD, WrongResults};
 use crate::race::Race;
 
 /// Checks that each use of a recipe ends without a panic, and leaves no ephemeral node.
+///
+/// `hot_standby` is left out. Its work asks for another term until its write succeeds, so it cannot
+/// end while all results are wrong.
 async fn check(wrong_results: WrongResults) {
     let mut leftovers = Vec::new();
-    // The work of this use asks for another term until its write succeeds.
     for recipe in USES.iter().filter(|recipe| recipe.name != "hot_standby") {
         let race = Race::start().await;
         // A loop of requests would otherwise keep the paused clock from advancing.
