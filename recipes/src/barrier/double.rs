@@ -63,9 +63,21 @@ use crate::support::per_session::{PerSession, SessionState};
 /// and a kazoo member passes alone.
 ///
 /// # Limits
-/// Beside Curator, use a new path for each round. Curator's `leave` also waits for members that
-/// have arrived for the next round, while those wait for it. So a loop at one path soon hangs, even
-/// without a fault.
+/// Beside Curator, use a new path for each round. Curator's `leave` also waits for members of the
+/// next round, so a loop at one path can hang even without a fault, and despite timeouts.
+///
+/// A restarted member must find the current path. So keep the round's number in a
+/// [`Counter<i64>`](crate::Counter), which is a `DistributedAtomicLong` in Java, outside the
+/// barriers' paths. Each member repeats these steps:
+///
+/// 1. Call [`sync`](Client::sync), because the server may lag behind, and then read the number.
+/// 2. Enter that round's barrier with [`enter_timeout`](Self::enter_timeout). After a timeout,
+///    return to step 1 without a pause: the others may be in a later round.
+/// 3. As soon as the member is inside, call `compare_and_set(round, round + 1)`. It returns `false`
+///    if another member was faster, which is fine.
+/// 4. Do the work, and leave with [`leave_timeout`](Inside::leave_timeout).
+///
+/// After a crash or a timeout, [the nodes of a round can stay](znode::manual::costs#nodes-that-stay).
 ///
 /// A member that is restarted, or that exceeds the count, can enter a round that others have
 /// already left. If such a latecomer crashes, `ready` can stay until the end of the next round, and
@@ -79,9 +91,6 @@ use crate::support::per_session::{PerSession, SessionState};
 ///   whenever they leave.
 /// - There are more members than the count. If one stalls just before it deletes `ready`, and the
 ///   next round begins without it, it deletes that round's node.
-///
-/// After a timeout of `enter_timeout`, pause for a random time of up to twice that timeout. Members
-/// that return immediately can keep a member of Curator or kazoo from leaving.
 ///
 /// If an operator deletes the barrier's path, the members inside leave without waiting for each
 /// other. Beside kazoo, that can also happen to a member whose own node was deleted. A member that

@@ -121,6 +121,17 @@ impl Inside {
     }
 
     async fn leave_together(mut self) -> Result<(), RecipeError> {
+        self.finish_round().await?;
+
+        // Curator's `leave` hangs if it sees members of the next round. It ends with a write, so
+        // without a final write, our member would be back too soon. The node is already deleted,
+        // and only the delay matters.
+        let _ = self.barrier.client.delete(self.path(), Version::ANY).await;
+        Ok(())
+    }
+
+    /// Deletes this member's node, and waits until the other members inside have left.
+    async fn finish_round(&mut self) -> Result<(), RecipeError> {
         let barrier = Arc::clone(&self.barrier);
         let client = &barrier.client;
 
@@ -189,7 +200,7 @@ impl Inside {
     }
 
     /// Deletes the last member's node together with the `ready` node, unless a later member has
-    /// written that. Returns whether this is known to have succeeded.
+    /// written that. Returns whether this member is known to have nothing left to delete.
     ///
     /// The version is enough here, because no member of this library deletes `ready` while this
     /// member's node exists.
@@ -198,9 +209,17 @@ impl Inside {
             Op::delete(self.owned_node.path(), Version::ANY),
             Op::delete(self.barrier.ready_path(), ready.version),
         ];
-        // After an error, the caller deletes the nodes one by one, and reports what fails then.
-        if self.barrier.client.multi(deletions).await.is_err() {
-            return false;
+        let both = self.barrier.client.multi(deletions);
+        // The transaction fails if a Curator member has deleted `ready`. That member is about to
+        // enter again, and can pass early if this node stays for another round trip.
+        let own = self.barrier.client.delete(self.path(), Version::ANY);
+
+        if let Err(error) = both.await {
+            let has_changed = matches!(error.kind(), ErrorKind::NoNode | ErrorKind::BadVersion);
+            // After other errors, the caller deletes the nodes one by one, and reports what fails.
+            if !has_changed || own.await.is_err() {
+                return false;
+            }
         }
 
         self.owned_node.forget();
@@ -209,7 +228,8 @@ impl Inside {
     }
 
     /// Leaves the barrier, and waits for at most `limit` until the other members have left, too.
-    /// Returns `false` if some of them were still inside after that time.
+    /// Returns `false` if some of them were still inside after that time. It can also return
+    /// `false` although all have left, if the connection is slow or silent at the end of the call.
     ///
     /// If the member then enters again through the same `DoubleBarrier` or a clone, it does not
     /// count the members that are still inside. So it waits until they arrive for the next round.

@@ -1,8 +1,11 @@
 //! Barriers that our clients, Curator's and kazoo's use together: no client passes too early.
 
-use futures::future::join_all;
+use std::time::Duration;
+
+use futures::future::{join_all, select_all, try_join_all};
 use znode::{Client, ErrorKind};
 use znode_recipes::{Barrier, DoubleBarrier, Inside};
+use znode_testing::FaultProxy;
 use znode_tests::support::{Task, soon, spawn};
 
 use super::Fixture;
@@ -218,5 +221,46 @@ async fn our_double_barrier_works_together_with_double_barriers_of_curator_and_k
                 member.has_left(leaving).await;
             }
         }
+    }
+}
+
+/// Curator's `leave` hangs if its last list shows two members of the next round. That list reaches
+/// the server one of Curator's round trips after the end of the round. Our second member is back
+/// after three of ours, or after two if `leave` does not end with a write. The latencies leave
+/// 200 ms on both sides, so that a busy machine does not decide the race.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Curator"]
+async fn loop_at_one_double_barrier_goes_on_beside_a_more_distant_curator() {
+    let fixture = Fixture::open().await;
+    // The members' random names decide whether there is a race, so several barriers run at once.
+    join_all(["/all/a", "/all/b", "/all/c"].map(|path| loop_beside_curator(&fixture, path))).await;
+}
+
+/// Runs two members, which begin to leave each round when Curator's member waits for them.
+async fn loop_beside_curator(fixture: &Fixture, path: &str) {
+    fixture.create_parent(path).await;
+    let near = FaultProxy::start(&fixture.server.connect_string()).await.unwrap();
+    let far = FaultProxy::start(&fixture.server.connect_string()).await.unwrap();
+    let mut curator =
+        Worker::start(Others::Curator, &far.connect_string(), "barrier-loop", path).await;
+    near.latency(Duration::from_millis(200));
+    far.latency(Duration::from_millis(500));
+    curator.send("loop 3").await;
+
+    let connect = async || soon(Client::connect(&near.connect_string())).await.unwrap();
+    let clients = [connect().await, connect().await];
+    let barriers = clients.each_ref().map(|client| DoubleBarrier::new(client, path, 3).unwrap());
+    let mut members = soon(try_join_all(barriers.iter().map(DoubleBarrier::enter))).await.unwrap();
+
+    for _ in 0..3 {
+        let watched =
+            members.iter().map(|it| Box::pin(until_watched(fixture, &clients[0], it.path(), 1)));
+        select_all(watched).await;
+
+        let next_round = members.into_iter().zip(&barriers).map(async |(inside, barrier)| {
+            inside.leave().await?;
+            barrier.enter().await
+        });
+        members = soon(try_join_all(next_round)).await.unwrap();
     }
 }

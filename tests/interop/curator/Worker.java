@@ -116,6 +116,8 @@ public final class Worker {
                 return barrier();
             case "double-barrier":
                 return doubleBarrier();
+            case "barrier-loop":
+                return barrierLoop();
             case "node":
                 return node();
             case "ttl-node":
@@ -336,6 +338,20 @@ public final class Worker {
                 barrier[0].leave();
             }
             say("present " + members(round[0]));
+        };
+    }
+
+    /** "loop COUNT" enters and leaves one barrier until the process ends. */
+    private Recipe barrierLoop() {
+        return words -> {
+            DistributedDoubleBarrier barrier =
+                new DistributedDoubleBarrier(client, path, Integer.parseInt(words[1]));
+            while (true) {
+                barrier.enter();
+                // Without any work, the event of the entry would also end the wait in `leave`.
+                members(path);
+                barrier.leave();
+            }
         };
     }
 
