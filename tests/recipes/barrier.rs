@@ -1,5 +1,6 @@
 //! Barriers that one client opens and closes (gates), double barriers, and countdown latches.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -15,6 +16,7 @@ use znode_testing::TestingServer;
 use znode_tests::support::{Task, connect_wired, spawn};
 
 use crate::fixture::{CUTS, Fixture, Wire, is_pending, reconnect, soon, state_is};
+use crate::race::{Race, assert_waits, until_idle};
 
 const GATE: &str = "/barriers/gate";
 const DOUBLE: &str = "/barriers/double";
@@ -675,4 +677,50 @@ async fn slow_member_deletes_the_ready_node_only_if_it_is_that_of_its_own_round(
         soon(leaving).await.unwrap().unwrap();
         assert_eq!(other.exists(&ready).await.unwrap().is_some(), has_next_round);
     }
+}
+
+/// That member is about to enter again, and would count a node that stays for another round trip.
+#[tokio::test(start_paused = true)]
+async fn last_member_deletes_its_node_at_once_if_a_curator_member_has_deleted_ready() {
+    let Race { client, wire, other, server: _server } = Race::start().await;
+    let inside = double(&client, 1).enter().await.unwrap();
+
+    let deleting = wire.before(OpCode::Multi, 1, async || {
+        other.delete(&format!("{DOUBLE}/ready"), Version::ANY).await.unwrap();
+    });
+    let leaving = spawn(inside.leave());
+    deleting.await;
+    wire.hold_replies();
+    until_idle().await;
+    assert_eq!(double(&other, 1).members().await.unwrap(), 0);
+
+    wire.resume();
+    soon(leaving).await.unwrap().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn member_backs_off_while_its_write_of_ready_is_throttled() {
+    let Race { client, wire, server: _server, .. } = Race::start().await;
+    let barrier = double(&client, 1);
+    wire.throttle_next(OpCode::Multi, 20);
+
+    let mut entering = pin!(barrier.enter());
+    assert_waits(&mut entering).await;
+    let _inside = soon(entering).await.unwrap();
+}
+
+/// A kazoo member deletes `ready` as soon as it leaves.
+#[tokio::test(start_paused = true)]
+async fn member_that_backs_off_notices_a_short_lived_ready_node() {
+    let Race { client, wire, other, server: _server } = Race::start().await;
+    let barrier = double(&client, 1);
+    wire.throttle_next(OpCode::Multi, 1_000);
+    let mut entering = pin!(barrier.enter());
+    assert_waits(&mut entering).await;
+    until_idle().await;
+
+    let ready = format!("{DOUBLE}/ready");
+    let ops = [Op::create(&ready, "", CreateMode::Persistent), Op::delete(&ready, Version::ANY)];
+    other.multi(ops).await.unwrap();
+    let _inside = soon(entering).await.unwrap();
 }

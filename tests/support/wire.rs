@@ -88,6 +88,8 @@ struct Control {
     cut_off: Option<(Xid, CutPoint)>,
     /// The numbers of the requests that the server seems to throttle.
     throttled: Range<usize>,
+    /// The operations that the server seems to throttle, each for one request.
+    throttled_ops: Vec<OpCode>,
     /// The throttled requests whose replies have not passed yet.
     discarded: Vec<Xid>,
 }
@@ -242,6 +244,11 @@ impl Wire {
     /// [`requests`](Self::requests) counts them: it refuses them, and does not execute them.
     pub fn throttle(&self, requests: Range<usize>) {
         self.control.send_modify(|control| control.throttled = requests);
+    }
+
+    /// Makes the server seem to throttle the next `count` requests of this operation.
+    pub fn throttle_next(&self, op: OpCode, count: usize) {
+        self.update(|control| control.throttled_ops = vec![op; count]);
     }
 
     /// Makes the server seem older: it replies to this operation as to one that it does not know.
@@ -435,7 +442,7 @@ impl Wire {
             if self.control.borrow().wrong_results.is_some() && header.op == OpCode::Multi.code() {
                 self.update(|control| control.altered.push(header.xid));
             }
-            self.discard_if_throttled(header.xid, &mut frame);
+            self.discard_if_throttled(header.xid, header.op, &mut frame);
             if write_frame(&mut to, &frame).await.is_err() {
                 // The server has closed the connection, but its last replies are possibly still in
                 // flight.
@@ -490,8 +497,11 @@ impl Wire {
     }
 
     /// Replaces a throttled request by a read, whose reply keeps its place among the others.
-    fn discard_if_throttled(&self, xid: Xid, frame: &mut Vec<u8>) {
-        if xid.0 > 0 && self.control.borrow().throttled.contains(&self.requests()) {
+    fn discard_if_throttled(&self, xid: Xid, op: i32, frame: &mut Vec<u8>) {
+        let is_next = self.control.send_if_modified(|control| {
+            control.throttled_ops.pop_if(|throttled| throttled.code() == op).is_some()
+        });
+        if is_next || (xid.0 > 0 && self.control.borrow().throttled.contains(&self.requests())) {
             self.control.send_modify(|control| control.discarded.push(xid));
             frame.clear();
             frame.put(&RequestHeader { xid, op: OpCode::Exists.code() });

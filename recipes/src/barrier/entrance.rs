@@ -20,7 +20,7 @@ use crate::node::owned_node::OwnedNode;
 use crate::support::debug::debug_fields;
 use crate::support::per_session::SessionState;
 use crate::support::recipe_span::RecipeSpan;
-use crate::support::retry::races;
+use crate::support::retry::{RetryBackoff, races};
 
 /// The name of the node that a member creates once enough members are present.
 pub(super) const READY: &str = "ready";
@@ -176,6 +176,7 @@ impl Entrance {
     /// Waits until enough members are present. Returns `false` if this member's node does not exist
     /// any more.
     async fn wait_for_others(&self, member: &OwnedNode) -> Result<bool, RecipeError> {
+        let mut backoff = RetryBackoff::new();
         loop {
             // The stream begins with the current state. Skip it, so that only changes follow.
             let mut states = self.client.states();
@@ -210,7 +211,12 @@ impl Entrance {
                     if self.write_ready(member, ready.as_ref()).await? {
                         return Ok(true);
                     }
-                    continue;
+                    // Another member may open the round during the backoff.
+                    tokio::select! {
+                        biased;
+                        event = &mut watcher => event.map_err(|error| self.failed(error))?,
+                        () = backoff.next(&self.client) => continue,
+                    }
                 }
             };
 
