@@ -539,10 +539,11 @@ impl<R> Session<R> {
             return reply;
         }
 
-        // The path's other watchers may be about to be dropped, too. By the time of a real refusal,
-        // the session knows whether it can remove all watches there.
-        let is_last_watch = !self.watches.is_watched(&path);
-        if PERSISTENT.contains(&kind) && is_last_watch && self.can_skip_refusal(&path) {
+        // The path's one-shot watchers may be about to be dropped, too. By the time of a real
+        // refusal, the session knows whether it can remove all watches there. But a persistent
+        // watcher that remains needs its mode now, and its own removal will clear the path.
+        let can_decide = !self.watches.is_watched(&path) || self.needed_mode(&path).is_some();
+        if PERSISTENT.contains(&kind) && can_decide && self.can_skip_refusal(&path) {
             return self.remove_without_type(&path, kind, reply, out);
         }
         self.queue_removal(&path, kind, reply);

@@ -177,7 +177,7 @@ impl<R> Session<R> {
     }
 
     /// Returns the mode that serves all persistent watchers at a path, if there are any.
-    fn needed_mode(&self, path: &str) -> Option<WatchKind> {
+    pub(super) fn needed_mode(&self, path: &str) -> Option<WatchKind> {
         [PersistentRecursive, Persistent].into_iter().find(|kind| self.has_watch(path, *kind))
     }
 

@@ -286,8 +286,8 @@ async fn persistent_and_recursive_watchers_share_the_one_watch_of_an_older_serve
         assert_eq!((event.kind, &event.path[..]), (kind, path));
     }
     drop(tree);
-    // The path has another watcher, so the client waits for a real refusal.
-    assert_eq!(refuse_watcher_type(&mut peer, OpCode::RemoveWatches).await, (1, 0));
+    // The connection remembers the first refusal.
+    assert_eq!(restored_modes(&mut peer).await, (1, 0));
     assert_eq!(soon(node.recv()).await, Some(WatchUpdate::Gap));
 }
 

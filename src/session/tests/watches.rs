@@ -343,11 +343,13 @@ fn remembered_refusal_keeps_the_other_watches_of_a_path() {
     pair.reply_to_oldest(ErrorCode::Ok);
     assert_eq!(pair.requests(), [(6, OpCode::SetWatches2)]);
 
+    // The mode is restored before the caller's next request, which may create a child.
     pair.step(Input::Unwatch(WatcherId(1), Some("left")));
-    pair.reply_to_oldest(ErrorCode::Ok);
-    pair.reply_to_oldest(ErrorCode::MarshallingError);
-    assert_eq!(pair.requests(), [(7, OpCode::RemoveWatches), (8, OpCode::SetWatches2)]);
+    assert_eq!(pair.requests(), [(7, OpCode::SetWatches2)]);
     assert_eq!(pair.log().last().unwrap(), "left Ok");
+
+    pair.step(Input::Unwatch(WatcherId(2), None));
+    assert_eq!(pair.last_removed_type(), WatcherType::Any.code());
 }
 
 #[test]
