@@ -258,3 +258,33 @@ fn item_of_a_simple_queue_needs_few_requests_however_many_workers_wait() {
         );
     }
 }
+
+/// Returns what waiting calls of one session spend while a queue shrinks, but stays full.
+fn wait_at_full_queue(calls: u32) -> Cost {
+    simulate(async |meter| {
+        let worker = Queue::new(&meter.other, PATH);
+        fill(&worker, (0..ITEMS).map(|_| Item::new("job"))).await;
+        let client = meter.client().await;
+        for _ in 0..calls {
+            let queue = Queue::new(&client, PATH).with_capacity(10);
+            spawn(async move { queue.put("job").await });
+        }
+        settle().await;
+
+        let working = async {
+            for _ in 0..20 {
+                worker.take().await.unwrap().ack().await.unwrap();
+                sleep(SECOND).await;
+            }
+        };
+        meter.measure(working).await
+    })
+}
+
+#[test]
+fn lists_at_a_full_queue_do_not_grow_with_the_waiting_calls_of_a_session() {
+    let alone = wait_at_full_queue(1);
+    assert!((20..=60).contains(&alone.requests), "{alone:?}");
+    let together = wait_at_full_queue(size(50, 1_000));
+    assert_eq!(together.requests, alone.requests);
+}

@@ -51,6 +51,7 @@
 // | `claim` | reserves the item that the search has found, and reads it |
 // | `delivery` | acknowledges a claimed item, or returns it to the queue |
 // | `deliveries`, `stream` | take items in a loop; the type of that stream |
+// | `room` | waits until a queue with a capacity has room |
 // | `paths`, `names`, `payload` | the stored format: paths, item names and item data |
 // | `shards`, `growth`, `shard_search` | choose a shard, add one, and search all of them |
 //
@@ -71,6 +72,7 @@ mod names;
 mod paths;
 mod payload;
 mod put;
+mod room;
 mod session_queue;
 mod session_shards;
 mod session_simple;

@@ -156,6 +156,13 @@ impl QueuePaths {
         synced.map_err(|error| self.failed(error))
     }
 
+    /// Returns the number of children of the queue's node.
+    pub(super) async fn item_count(&self) -> Result<usize, RecipeError> {
+        let stat = self.client.retry_idempotent(|| self.client.exists(&self.path)).await;
+        let stat = stat.map_err(|error| self.failed(error))?;
+        Ok(stat.map_or(0, |stat| usize::try_from(stat.num_children).unwrap_or(0)))
+    }
+
     /// Logs a warning if one of the queue's nodes is an item or a shard of another kind of queue,
     /// because this client never takes it. Sets `has_warned`, and does nothing if it is set already.
     pub(super) fn warn_of_other_items(&self, names: &[String], has_warned: &AtomicBool) {

@@ -156,32 +156,6 @@ impl SessionQueue {
         };
         Ok((path, data))
     }
-
-    /// Waits until the queue has fewer items than its capacity.
-    pub(super) async fn wait_for_room(&self) -> Result<(), RecipeError> {
-        let Some(capacity) = self.capacity else { return Ok(()) };
-        let capacity = capacity.max(1);
-
-        // The count needs no list and no watch, so it is tried first.
-        if self.item_count().await? < capacity {
-            return Ok(());
-        }
-
-        let client = &self.paths.client;
-        let path = self.path();
-        loop {
-            let listed = client.retry_idempotent(|| client.child_names_watched(path)).await;
-            let (items, _, watcher) = match listed {
-                Err(error) if error.kind() == ErrorKind::NoNode => return Ok(()),
-                listed => listed.map_err(|error| self.paths.failed(error))?,
-            };
-            if items.iter().len() < capacity {
-                return Ok(());
-            }
-
-            watcher.await.map_err(|error| self.paths.failed(error))?;
-        }
-    }
 }
 
 /// Returns the operations that create these nodes, given their paths and data.

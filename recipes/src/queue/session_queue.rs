@@ -109,11 +109,7 @@ impl SessionQueue {
     /// Returns the number of children of the queue's node.
     pub(super) async fn item_count(&self) -> Result<usize, RecipeError> {
         self.check_paths()?;
-
-        let client = &self.paths.client;
-        let stat = client.retry_idempotent(|| client.exists(self.path())).await;
-        let stat = stat.map_err(|error| self.paths.failed(error))?;
-        Ok(stat.map_or(0, |stat| usize::try_from(stat.num_children).unwrap_or(0)))
+        self.paths.item_count().await
     }
 
     /// Removes the unclaimed items with this id, and returns their number.

@@ -8,6 +8,7 @@ mod order;
 mod past;
 mod promises;
 mod races;
+mod room;
 mod sharded;
 mod unpolled;
 
