@@ -12,9 +12,9 @@ use tokio::time::Instant;
 use znode::{ChildNames, Client, Error, ErrorKind, OneshotWatcher, Path, Version};
 
 use super::give_up::{GiveUpPolicy, QueueLimits, Step};
-use super::ignored;
 use super::place::{Place, PlaceListener};
 use super::wait::Wait;
+use super::{crowd, ignored};
 use crate::error::LockError;
 use crate::guard::lock_order::{self, HeldLock};
 use crate::guard::renewal::renew;
@@ -208,6 +208,7 @@ impl LockQueue {
         let Contender { node, mut children, limits, started_at } = contender;
         let mut policy = GiveUpPolicy::new(limits);
         let mut watch = None;
+        let mut in_crowd = None;
         let mut slow_warning = SlowAcquireWarning::new(self.kind, started_at);
 
         loop {
@@ -250,6 +251,9 @@ impl LockQueue {
                     );
                     if let Some(listener) = listener {
                         listener.report(&place);
+                    }
+                    if position >= crowd::POSITION_MIN && in_crowd.is_none() {
+                        in_crowd = Some(crowd::join(&self.client, &self.path, position));
                     }
 
                     let event = pin!(self.wait_for_event(&place.ahead, &mut watch, timeout));

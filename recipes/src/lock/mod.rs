@@ -22,6 +22,7 @@
 //! - for [`MultiLock`]: [`MultiGuard`].
 
 pub(crate) mod acquire;
+mod crowd;
 mod exchange;
 mod give_up;
 mod ignored;
