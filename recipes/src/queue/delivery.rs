@@ -20,7 +20,7 @@ use crate::node::identity::NodeIdentity;
 use crate::node::owned_node::{CheckedCleanup, OwnedNode};
 use crate::support::recipe_span::RecipeSpan;
 use crate::support::retry::{ATTEMPTS_MAX, RetryBackoff, is_retryable};
-use crate::support::telemetry::{DeliveryOutcome, DeliveryReport};
+use crate::support::telemetry::{DeliveryOutcome, DeliveryReport, log_limited};
 use crate::support::uninterrupted::Uninterrupted;
 
 /// The number of operations with which an acknowledgement's transaction begins: the deletions of
@@ -146,9 +146,23 @@ impl Delivery {
         }
     }
 
-    /// Returns the data of the item. If the node contains several items, returns the data of the
-    /// first; see [`items`](Self::items).
+    /// Returns the data of the item.
+    ///
+    /// Curator's `putMulti` stores any number of items in one node, and [`ack`](Self::ack) removes
+    /// all of them. So beside such a producer, loop over [`items`](Self::items) instead. Unless the
+    /// node has exactly one item, this method logs a warning, and returns the first item or no data.
     pub fn data(&self) -> &[u8] {
+        if self.items.len() != 1 {
+            log_limited!(
+                warn,
+                &self.paths.client,
+                "a worker reads a batch as one item, but an ack removes the whole batch; loop over \
+                 Delivery::items instead of calling Delivery::data",
+                &self.paths.path,
+                node = &*self.position.name,
+                items = self.items.len()
+            );
+        }
         self.items.first().map_or(&[], Vec::as_slice)
     }
 

@@ -1,5 +1,6 @@
 //! Queues: each item is put once, and comes back unless it is acknowledged.
 
+mod batches;
 mod emptied;
 mod failures;
 mod growth;
