@@ -299,7 +299,7 @@ pub mod __private {
     pub use crate::framework::sweeper::{CleanupOp, OrphanNode, Ownership};
     pub use crate::framework::witness::node::{MakeParent, Witness};
     pub use crate::framework::witness::proof::{Finding, Proof, ProofStep, Proved, write};
-    pub use crate::hosts::connect_string::parse_later_list;
+    pub use crate::hosts::connect_string::{begins_with_scheme, parse_later_list};
     pub use crate::io::metric::{Counted, Labels, Metric, PATHS_MAX, path_label};
     pub use crate::io::shared::add_listener;
     pub use crate::ops::{check_transaction, op_len};

@@ -15,7 +15,9 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::framework::retry::{Retries, RetryPolicy};
 use crate::hosts::client_addresses;
-use crate::hosts::connect_string::{HostPort, InvalidConnectString, Scheme, parse_later_list};
+use crate::hosts::connect_string::{
+    HostPort, InvalidConnectString, Scheme, begins_with_scheme, names_scheme, parse_later_list,
+};
 use crate::io::probe;
 use crate::io::staggered::first_success;
 use crate::io::task::{AbortOnDrop, Runtime};
@@ -80,7 +82,7 @@ impl Client {
     ///
     /// If the client's connect string has only `tls://` servers, a list that names no scheme means
     /// `tls://`, too. So give it the servers' secure ports. To leave TLS on purpose, write
-    /// `tcp://`.
+    /// `tcp://`. A list that names a scheme [must begin with one](crate::manual::tls).
     ///
     /// The client does not look up SRV records, as Java's does for `dns-srv://`. To follow them,
     /// look them up with a resolver of your choice, connect to their servers, and run this loop.
@@ -122,14 +124,29 @@ impl Client {
     /// chroot in `hosts` is ignored, and is not an error.
     #[doc(alias = "updateServerList")]
     pub fn update_hosts(&self, hosts: &str) -> Result<(), Error> {
-        let hosts = self.parse_hosts(hosts).map_err(Error::invalid_connect_string)?;
-        self.replace_hosts(hosts);
+        let list = self.parse_hosts(hosts).map_err(Error::invalid_connect_string)?;
+        self.warn_of_plain_servers(hosts);
+        self.replace_hosts(list);
         Ok(())
     }
 
     fn parse_hosts(&self, text: &str) -> Result<Vec<HostPort>, InvalidConnectString> {
         let list = parse_later_list(text, self.shared().inherited_scheme)?;
         Ok(list.hosts().to_vec())
+    }
+
+    /// Warns if the first servers of a valid list do not inherit TLS, because a later one has a
+    /// scheme.
+    fn warn_of_plain_servers(&self, text: &str) {
+        let expects_tls = self.shared().inherited_scheme == Scheme::Tls;
+        if expects_tls && names_scheme(text) && !begins_with_scheme(text) {
+            tracing::warn!(
+                session_id = %self.session_id(),
+                servers = text.trim(),
+                "the servers before the first scheme of a list are reached in plain text; begin \
+                 the list with tls://, or with tcp:// if you do not want TLS"
+            );
+        }
     }
 
     fn replace_hosts(&self, hosts: Vec<HostPort>) {
@@ -164,15 +181,16 @@ impl Client {
     /// # Errors
     /// `InvalidConnectString`. A chroot in `names` is ignored.
     pub fn follow_dns(&self, names: &str, period: Duration) -> Result<HostListUpdater, Error> {
-        let names = self.parse_hosts(names).map_err(Error::invalid_connect_string)?;
+        let hosts = self.parse_hosts(names).map_err(Error::invalid_connect_string)?;
+        self.warn_of_plain_servers(names);
         let client = self.clone();
         Ok(spawn_updater(self, async move {
             let look_up = |name| resolve(client.clone(), name);
             // The next session of a supervisor gets the names: nothing would update its addresses.
-            let replace = |list| client.shared().update_hosts(list, names.clone());
+            let replace = |list| client.shared().update_hosts(list, hosts.clone());
             tokio::select! {
                 () = client.shared().ended() => {}
-                () = follow_names(client.runtime(), &names, period, look_up, replace) => {}
+                () = follow_names(client.runtime(), &hosts, period, look_up, replace) => {}
             }
         }))
     }
@@ -201,9 +219,10 @@ impl Client {
 
             while !client.state().is_terminal() {
                 match read_hosts_file(&client, path.clone()).await {
-                    Ok(hosts) => {
+                    Ok((text, hosts)) => {
                         is_failing = false;
                         if hosts != current_hosts {
+                            client.warn_of_plain_servers(&text);
                             client.replace_hosts(hosts.clone());
                             current_hosts = hosts;
                         }
@@ -540,9 +559,11 @@ fn server_list(names: &[HostPort], known: &[Vec<HostPort>]) -> Vec<HostPort> {
     servers
 }
 
-async fn read_hosts_file(client: &Client, path: PathBuf) -> io::Result<Vec<HostPort>> {
+/// Returns the text of the file, and its servers.
+async fn read_hosts_file(client: &Client, path: PathBuf) -> io::Result<(String, Vec<HostPort>)> {
     let text = client.runtime().read_files(move || crate::limited_file::read_text(&path)).await??;
-    client.parse_hosts(text.trim()).map_err(io::Error::other)
+    let hosts = client.parse_hosts(text.trim()).map_err(io::Error::other)?;
+    Ok((text, hosts))
 }
 
 #[cfg(test)]

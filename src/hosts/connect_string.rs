@@ -331,6 +331,12 @@ pub(crate) fn names_scheme(text: &str) -> bool {
     text.contains("://")
 }
 
+/// Returns whether a valid connect string names the scheme of its first server. A scheme also
+/// applies to the servers that follow, so then no server depends on a default.
+pub fn begins_with_scheme(text: &str) -> bool {
+    text.split(',').find(|entry| !entry.trim().is_empty()).is_some_and(names_scheme)
+}
+
 /// Returns the end of the message about an unknown scheme. Java's client has `dns-srv` since
 /// ZooKeeper 3.10.
 fn scheme_hint(scheme: &str) -> &'static str {

@@ -128,3 +128,26 @@ async fn tls_options_cause_one_warning_if_the_connect_string_names_no_scheme() {
         assert_eq!(log.text().matches("connects in plain text").count(), warnings, "{servers}");
     }
 }
+
+#[tokio::test]
+async fn later_list_causes_one_warning_if_it_leaves_tls_without_naming_tcp() {
+    let fixture = Fixture::start().await;
+    let files = Files::new();
+    for (method, replace) in METHODS {
+        for (first, later, warnings) in [
+            ("tls://127.0.0.1:1", "127.0.0.1:3,tls://127.0.0.2:3", 1),
+            ("tls://127.0.0.1:1", "127.0.0.1:3,127.0.0.2:3", 0),
+            ("tls://127.0.0.1:1", "tls://127.0.0.1:3,127.0.0.2:3", 0),
+            ("tls://127.0.0.1:1", ", tcp://127.0.0.1:3,tls://127.0.0.2:3", 0),
+            ("127.0.0.1:1", "127.0.0.1:3,tls://127.0.0.2:3", 0),
+        ] {
+            let (log, _recording) = Capture::start();
+            let recorder = Recorder::new(&fixture);
+            let client = soon(recorder.options().connect(first)).await.unwrap();
+            let _updater = replace(&client, later, &files);
+            recorder.scheme_at(&client, 3).await;
+            let seen = log.text().matches("plain text").count();
+            assert_eq!(seen, warnings, "{first}, {method} {later}");
+        }
+    }
+}

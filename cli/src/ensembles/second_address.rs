@@ -3,7 +3,7 @@
 
 use std::env;
 
-use znode::__private::parse_later_list;
+use znode::__private::{begins_with_scheme, parse_later_list};
 use znode::config_values::{AUTH, SASL_PASSWORD};
 use znode::{ConnectConfig, ConnectString, Scheme};
 
@@ -20,6 +20,12 @@ pub(crate) fn keep_tls(named: &str, known: Option<&ConnectString>) -> String {
         return secure.to_string();
     }
     named.to_owned()
+}
+
+/// Returns whether a result of [`keep_tls`] means plain text without saying so, although `known`
+/// uses TLS.
+pub(crate) fn leaves_tls(named: &str, known: Option<&ConnectString>) -> bool {
+    known.is_some_and(|known| has_scheme(known, Scheme::Tls)) && !begins_with_scheme(named)
 }
 
 /// Returns the servers of `ZNODE_CONNECT`. Beside `--connect`, that variable need not be valid.

@@ -15,7 +15,7 @@ use super::text::one_line;
 use super::usage::{self, COMMANDS};
 use super::watching::{Notice, Watching};
 use super::words;
-use crate::ensembles::second_address::keep_tls;
+use crate::ensembles::second_address::{keep_tls, leaves_tls};
 
 /// The maximum number of events that are written between two lines, so that a busy ensemble cannot
 /// keep the shell from its next line.
@@ -181,7 +181,7 @@ impl Interpreter {
                 self.client.close().await?;
                 Answer::done()
             }
-            "connect" => self.connect(&arguments).await?,
+            "connect" => self.connect(&arguments, output).await?,
             "help" => help(arguments.find(0))?,
             "history" => self.history(),
             "printwatches" => self.print_watches(&arguments)?,
@@ -194,13 +194,24 @@ impl Interpreter {
 
     /// Ends the current session and then opens another one. The current session ends first, as in
     /// `zkCli`, so that no later command reaches the old servers if the new ones do not reply.
-    async fn connect(&mut self, arguments: &Arguments) -> Result<Answer, CommandError> {
+    async fn connect(
+        &mut self,
+        arguments: &Arguments,
+        output: &mut Output<'_>,
+    ) -> Result<Answer, CommandError> {
         let target = match (arguments.find(0), &self.target) {
             (Some(named), _) => {
                 let known = self.first.as_ref().and_then(Target::servers);
                 let named = keep_tls(named, known.as_ref());
                 let parsed = named.parse::<ConnectString>();
                 let parsed = parsed.map_err(|invalid| arguments.problem(invalid.to_string()))?;
+                if leaves_tls(&named, known.as_ref()) {
+                    output.note(
+                        "the shell was started with TLS, but now connects in plain text; write \
+                         tls:// before the servers, or tcp:// if you do not want TLS",
+                    )?;
+                }
+
                 // The options include credentials, which only the first ensemble may get.
                 let first = self.first.as_ref().filter(|first| first.includes(&parsed));
                 let options = first.map(|first| first.options.clone()).unwrap_or_default();

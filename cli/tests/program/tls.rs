@@ -48,7 +48,8 @@ async fn connect_option_keeps_tls_for_a_server_of_the_environment() {
 #[tokio::test]
 async fn shell_keeps_tls_and_its_credentials_for_one_of_its_servers() {
     let secured = Secured::start().await;
-    for (address, is_own) in [(&secured.address, true), (&secured.server.connect_string(), false)] {
+    let other = format!("tcp://{}", secured.server.connect_string());
+    for (address, is_own) in [(&secured.address, true), (&other, false)] {
         let script = format!("connect {address}\nwhoami\n");
         let ran = run(secured.program(&["shell"]), script.as_bytes()).await;
         assert_eq!(ran.text().contains("bob"), is_own, "{ran:?}");
@@ -74,4 +75,13 @@ async fn connect_option_warns_once_if_it_sends_credentials_without_tls() {
             assert_eq!(run(command, b"").await.errors, "");
         }
     }
+}
+
+#[tokio::test]
+async fn shell_warns_if_an_address_without_a_scheme_leaves_tls() {
+    let secured = Secured::start().await;
+    let script = format!("connect {}\nwhoami\n", secured.server.connect_string());
+    let ran = run(secured.program(&["shell"]), script.as_bytes()).await;
+    assert_eq!((ran.code, ran.errors.matches("in plain text").count()), (0, 1), "{ran:?}");
+    assert!(!String::from_utf8_lossy(&ran.out).contains("bob"), "{ran:?}");
 }
