@@ -143,17 +143,13 @@ impl Maintainer {
         }
     }
 
-    /// Awaits a write of the requested data. If that data outlasts the session and may have been
-    /// stored, the status remembers it for the outcomes of later errors.
+    /// Awaits a write of the requested data. If that data may have been stored, the status
+    /// remembers it for the outcomes of later errors.
     async fn track_write<T>(
         &self,
         requested: &RequestedData,
         write: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
-        if matches!(self.kind, Kind::Ephemeral(_)) {
-            return write.await;
-        }
-
         // Recorded in advance, because the task may be dropped before the reply.
         let previous = self.status.replace_possibly_stored(requested.number);
         let result = write.await;

@@ -192,7 +192,7 @@ impl PersistentNode {
         }
 
         let path: Arc<str> = path.into();
-        let status = Arc::new(NodeStatus::new(data));
+        let status = Arc::new(NodeStatus::new(data, spec.lifetime));
         let (remove_tx, remove_rx) = oneshot::channel();
 
         let runtime = sessions.client().runtime().clone();
@@ -274,9 +274,9 @@ impl PersistentNode {
     /// # Errors
     /// As [`until_created`](Self::until_created). If a server refuses the new data, the task
     /// continues to maintain the node with its previous data. The task does the same after 10
-    /// failed attempts in a row to write the new data, if the connection was lost each time. In
-    /// that case, the [outcome](RecipeError::outcome) of the error is `Unknown`: the node may have
-    /// the new data until the task recreates it.
+    /// failed attempts in a row to write the new data, if the connection was lost each time. If any
+    /// attempt has lost its reply, the [outcome](RecipeError::outcome) of the error is `Unknown`:
+    /// the node may have the new data until the task recreates it.
     ///
     /// # Cancel safety
     /// After the first poll, the data is changed even if the future is dropped.

@@ -10,6 +10,7 @@ use futures::stream::{BoxStream, Stream, StreamExt, unfold};
 use tokio::sync::oneshot;
 use znode::{Client, SessionId, State, Zxid};
 
+use super::upkeep::Lifetime;
 use crate::error::RecipeError;
 use crate::support::observed::{Observed, next_state};
 
@@ -131,6 +132,7 @@ pub(super) struct NodeStatus(Observed<Inner>);
 
 #[derive(Debug)]
 struct Inner {
+    lifetime: Lifetime,
     state: NodeState,
     /// The number of state changes.
     changes: u64,
@@ -149,8 +151,7 @@ struct Inner {
     czxid: Zxid,
     /// The highest number of a request for new data whose result is known.
     last_completed: u64,
-    /// The highest number of a request whose data may have been stored. Zero if there is none, and
-    /// always for an ephemeral node.
+    /// The highest number of a request whose data may have been stored. Zero if there is none.
     possibly_stored: u64,
     /// The callers that wait for the result of their request for new data, with the numbers of the
     /// requests, in order.
@@ -195,9 +196,14 @@ impl Inner {
     fn creation_result(&self) -> Option<Result<Zxid, RecipeError>> {
         match self.current_state() {
             NodeState::Standing { czxid } => Some(Ok(czxid)),
-            NodeState::Failed(error) => Some(Err(error.unknown_if(self.possibly_stored > 0))),
+            NodeState::Failed(error) => Some(Err(error.unknown_if(self.may_have_left_data()))),
             _ => None,
         }
+    }
+
+    /// Returns whether the task may have stored data that outlasts the session.
+    fn may_have_left_data(&self) -> bool {
+        self.lifetime != Lifetime::Ephemeral && self.possibly_stored > 0
     }
 
     /// Returns the state for the user's handle. If the handle outlives the task, the runtime has
@@ -248,9 +254,10 @@ impl Inner {
 
 impl NodeStatus {
     /// Creates the status of a node that does not exist yet, and that should have this data.
-    pub(super) fn new(data: &[u8]) -> Self {
+    pub(super) fn new(data: &[u8], lifetime: Lifetime) -> Self {
         let requested = RequestedData { number: 1, data: data.into() };
         let inner = Inner {
+            lifetime,
             state: NodeState::Absent,
             changes: 0,
             session: None,
@@ -306,7 +313,7 @@ impl NodeStatus {
         self.0
             .until(|inner| match &inner.state {
                 NodeState::Interrupted { error } if !error.is_session_over() => {
-                    Some(Err(error.clone().unknown_if(inner.possibly_stored > 0)))
+                    Some(Err(error.clone().unknown_if(inner.may_have_left_data())))
                 }
                 _ => inner.creation_result(),
             })
@@ -483,7 +490,7 @@ mod tests {
 
     #[test]
     fn each_request_to_change_the_data_gets_its_own_result() {
-        let status = NodeStatus::new(b"first");
+        let status = NodeStatus::new(b"first", Lifetime::Ephemeral);
         status.report_existing(Zxid(7), status.requested());
         let mut superseded = status.submit(b"second");
         let mut written = status.submit(b"third");
@@ -504,7 +511,7 @@ mod tests {
 
     #[test]
     fn slow_reader_skips_outdated_node_states() {
-        let status = Arc::new(NodeStatus::new(b""));
+        let status = Arc::new(NodeStatus::new(b"", Lifetime::Ephemeral));
         let mut states = status.states();
         let mut seen = || {
             let states = std::iter::from_fn(|| states.next().now_or_never().flatten());
@@ -562,7 +569,7 @@ mod tests {
     /// Meanwhile, the node is recreated with its previous data.
     #[test]
     fn refused_data_is_not_reported_as_written() {
-        let status = NodeStatus::new(b"first");
+        let status = NodeStatus::new(b"first", Lifetime::Ephemeral);
         status.report_existing(Zxid(7), status.requested());
         let mut waiting = [status.submit(b"second"), status.submit(b"third")];
         status.report(NodeState::Absent);
@@ -573,7 +580,7 @@ mod tests {
 
     #[test]
     fn each_refused_request_gets_its_own_error() {
-        let status = NodeStatus::new(b"first");
+        let status = NodeStatus::new(b"first", Lifetime::Ephemeral);
         status.report_existing(Zxid(7), status.requested());
         let waiting = ["one", "other"].map(|what| {
             let outcome = status.submit(what.as_bytes());
@@ -588,7 +595,7 @@ mod tests {
 
     #[test]
     fn refused_data_is_replaced_by_the_previous_data() {
-        let status = NodeStatus::new(b"first");
+        let status = NodeStatus::new(b"first", Lifetime::Ephemeral);
         let refused = refusal("a server has refused it");
         assert!(
             !status.try_fall_back(&status.requested(), &refused),

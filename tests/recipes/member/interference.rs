@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use znode::proto::OpCode;
-use znode::{ConnectOptions, CreateMode, Supervisor};
+use znode::{ConnectOptions, CreateMode, Outcome, Perms, Supervisor};
 use znode_recipes::{NodeState, PersistentNode, TtlNode};
 
 use crate::fixture::{delete, disconnect, soon};
@@ -133,4 +133,24 @@ async fn data_that_is_set_just_before_the_end_of_a_session_is_written_in_the_nex
     race.wire.admit();
     soon(setting).await.unwrap();
     assert_eq!(race.other.get_data(NODE).await.unwrap().0, "new");
+}
+
+#[tokio::test(start_paused = true)]
+async fn refused_set_has_an_unknown_outcome_only_after_a_lost_reply() {
+    let race = Race::start().await;
+    let node = PersistentNode::ephemeral(&race.client, NODE, "old").unwrap();
+    node.until_created().await.unwrap();
+
+    race.wire.cut_before_reply(OpCode::SetData);
+    let denying =
+        race.wire.before(OpCode::SetData, 2, async || race.restrict(NODE, Perms::READ).await);
+    let (set, ()) = tokio::join!(node.set("new"), denying);
+    assert_eq!(race.other.get_data(NODE).await.unwrap().0, "new");
+    assert_eq!(set.unwrap_err().outcome(), Outcome::Unknown);
+    assert_eq!(node.set("newer").await.unwrap_err().outcome(), Outcome::Rejected);
+
+    // The node ends with its session, so its data does not count for the creation.
+    race.client.close().await.unwrap();
+    until_idle().await;
+    assert_eq!(node.until_created().await.unwrap_err().outcome(), Outcome::NotSent);
 }
