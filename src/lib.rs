@@ -292,7 +292,7 @@ pub mod task {
 #[doc(hidden)]
 pub mod __private {
     pub use crate::connect::options::service::contender_name;
-    pub use crate::error::whole_call::{may_have_changed, set_earlier_effect};
+    pub use crate::error::whole_call::{may_have_changed, set_earlier_effect, with_caller_index};
     pub use crate::framework::after_sync::{find_own, find_own_sequential, read_after_sync};
     pub use crate::framework::late::{LATE_MAX, SendMark};
     pub use crate::framework::parents::ensure_path_reporting;

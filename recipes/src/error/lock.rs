@@ -4,7 +4,7 @@ use std::error::Error as StdError;
 use std::time::Duration;
 use std::{fmt, io};
 
-use znode::__private::set_earlier_effect;
+use znode::__private::{set_earlier_effect, with_caller_index};
 use znode::{ErrorKind, InvalidPath, Outcome};
 
 use super::{LostReason, RecipeError};
@@ -387,7 +387,17 @@ impl fmt::Display for LockError {
         if let Some(path) = &self.path {
             write!(f, "lock {path:?}: ")?;
         }
-        match (self.source(), self.kind) {
+
+        // The index in the message does not count the checks of a guarded write.
+        let renumbered = match (self.client_error(), self.op_index()) {
+            (Some(error), Some(index)) => Some(with_caller_index(error, index)),
+            _ => None,
+        };
+        let cause: Option<&dyn StdError> = match &renumbered {
+            Some(error) => Some(error),
+            None => self.source(),
+        };
+        match (cause, self.kind) {
             // For these two kinds, the cause says the same with more detail.
             (Some(cause), LockErrorKind::Client | LockErrorKind::InvalidPath) => {
                 write!(f, "{cause}")?;

@@ -49,6 +49,7 @@ pub struct RecipeError {
     kind: RecipeErrorKind,
     path: Box<str>,
     cause: Cause,
+    call: Option<Box<Call>>,
     /// Whether a step before the failure may have taken effect. A supervised call does not begin
     /// again then.
     pub(crate) may_be_done: bool,
@@ -102,6 +103,13 @@ enum Cause {
     Lock(Box<LockError>),
     InvalidPath(InvalidPath),
     Text(Text),
+}
+
+/// What the caller has asked for. The message names it before the request that has failed.
+#[derive(Clone)]
+struct Call {
+    method: &'static str,
+    path: String,
 }
 
 /// The description of a failure that has no other cause.
@@ -193,7 +201,7 @@ impl RecipeError {
     // ---- constructors -------------------------------------------------------------------------
 
     fn new(kind: RecipeErrorKind, path: &str, cause: Cause) -> Self {
-        Self { kind, path: path.into(), cause, may_be_done: false }
+        Self { kind, path: path.into(), cause, call: None, may_be_done: false }
     }
 
     pub(crate) fn invalid_path(invalid: InvalidPath) -> Self {
@@ -252,6 +260,11 @@ impl RecipeError {
 
     fn with_text(kind: RecipeErrorKind, path: &str, what: impl Into<String>) -> Self {
         Self::new(kind, path, Cause::Text(Text(what.into())))
+    }
+
+    /// Names the caller's method and path in the message, if a request has failed.
+    pub(crate) fn in_call(self, method: &'static str, path: &str) -> Self {
+        Self { call: Some(Box::new(Call { method, path: path.to_owned() })), ..self }
     }
 
     /// Marks the outcome as unknown, because an earlier request may have taken effect.
@@ -369,11 +382,12 @@ impl fmt::Debug for RecipeError {
 impl fmt::Display for RecipeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.cause {
-            // The client's error contains the path.
-            Cause::Client(error) if error.path().is_some() || self.path.is_empty() => {
-                write!(f, "{error}")?;
-            }
-            Cause::Client(error) => write!(f, "{:?}: {error}", self.path)?,
+            Cause::Client(error) => match &self.call {
+                Some(call) => write!(f, "{} {:?}: {error}", call.method, call.path)?,
+                // The client's error contains the path.
+                None if error.path().is_some() || self.path.is_empty() => write!(f, "{error}")?,
+                None => write!(f, "{:?}: {error}", self.path)?,
+            },
             Cause::Lock(error) => write!(f, "{error}")?,
             Cause::InvalidPath(error) => write!(f, "{error}")?,
             // The description says everything, so the kind is left out.

@@ -262,7 +262,8 @@ impl Delivery {
         let client = self.paths.client.clone();
         // This outcome is reported if the removal returns an error.
         self.set_outcome(DeliveryOutcome::Failed);
-        self.remove_with(&client, &operations).await?;
+        let removed = self.remove_with(&client, &operations).await;
+        removed.map_err(|error| error.in_call("ack", self.path()))?;
         self.set_outcome(DeliveryOutcome::Acked);
         Ok(())
     }
@@ -391,7 +392,8 @@ impl Delivery {
     /// As [`nack`](Self::nack).
     pub async fn nack_after(mut self, delay: Duration) -> Result<(), RecipeError> {
         let span = RecipeSpan::begin("nack", &self.node.path);
-        span.run(pin!(self.requeue(delay))).await
+        let returned = span.run(pin!(self.requeue(delay))).await;
+        returned.map_err(|error| error.in_call("nack", self.path()))
     }
 
     async fn requeue(&mut self, delay: Duration) -> Result<(), RecipeError> {

@@ -198,8 +198,9 @@ pub(super) async fn commit(
         Box::pin(check_size(paths, &ops)).await?;
     }
 
+    let result = witnesses.commit(ops, None).await;
     let committed =
-        witnesses.commit(ops, None).await.map_err(|error| or_exhausted(paths, error))?;
+        result.map_err(|error| or_exhausted(paths, error).in_call("put", &paths.path))?;
     // After a lost reply, the names of the items are not known, and cannot be checked.
     let Committed::Replied(results) = committed else { return Ok(()) };
     if check_sequence_numbers(paths, &results) {

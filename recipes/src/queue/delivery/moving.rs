@@ -55,8 +55,10 @@ impl Delivery {
         item: impl Into<Item>,
     ) -> Result<(), RecipeError> {
         let item = item.into();
-        let span = RecipeSpan::begin("ack", &self.node.path);
-        span.run(pin!(self.remove_and_put(queue, &item))).await
+        let path = self.node.path.clone();
+        let span = RecipeSpan::begin("ack", &path);
+        let moved = span.run(pin!(self.remove_and_put(queue, &item))).await;
+        moved.map_err(|error| error.in_call("ack_and_put", &path))
     }
 
     async fn remove_and_put(mut self, queue: &Queue, item: &Item) -> Result<(), RecipeError> {

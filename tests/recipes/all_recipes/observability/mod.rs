@@ -1,6 +1,7 @@
-//! What recipes show to an operator: metrics, log lines and `Debug` output.
+//! What recipes show to an operator: metrics, log lines, error messages and `Debug` output.
 
 mod debug;
+mod error_messages;
 #[cfg(feature = "metrics")]
 mod metrics;
 mod recovery_log;
