@@ -191,6 +191,8 @@ async fn a_client_cannot_delete_its_own_chroot() {
     let view = client.with_chroot("/app").unwrap();
     let error = soon(view.delete("/", -1)).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::BadArguments);
+    let error = soon(view.multi([Op::delete("/", -1)])).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::BadArguments);
     assert!(soon(client.exists("/app")).await.unwrap().is_some());
 }
 

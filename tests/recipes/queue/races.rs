@@ -363,3 +363,22 @@ async fn prefetched_items_of_a_deleted_queue_are_not_returned() {
     taken.sort_unstable();
     assert_eq!(taken, ["d", "e", "f"]);
 }
+
+/// The first transaction fails because the target is missing, so the rest runs after the drop.
+#[tokio::test]
+async fn dropped_ack_and_put_is_completed() {
+    let fixture = Fixture::start().await;
+    let client = fixture.connect().await;
+    let target = Queue::new(&client, "/queues/two");
+    put(&client, &["order"]).await;
+
+    let order = soon(queue(&client).take()).await.unwrap();
+    let mut moving = Box::pin(order.ack_and_put(&target, "parcel"));
+    assert!(is_pending(&mut moving));
+    drop(moving);
+
+    let parcels = async { while target.item_count().await.unwrap() == 0 {} };
+    soon(parcels).await;
+    assert_eq!(text(&soon(target.take()).await.unwrap()), "parcel");
+    assert_eq!(soon(queue(&client).item_count()).await.unwrap(), 0);
+}

@@ -2,6 +2,7 @@
 //! [`items`](super::items) and [`item_audit`](super::item_audit) have most of the checks.
 
 use std::future::pending;
+use std::task::{Poll, ready};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -374,7 +375,7 @@ impl QueueUser {
     }
 
     fn open_stream(&self) -> BoxStream<'static, Result<Taken, RecipeError>> {
-        match &self.handle {
+        let mut stream = match &self.handle {
             Handle::Plain(queue) => {
                 queue.deliveries().map(|result| result.map(Taken::delivery)).boxed()
             }
@@ -386,7 +387,19 @@ impl QueueUser {
                 items::add_possible_losses(&self.process, self.subpath, 1);
                 queue.items().map(|result| result.map(Taken::Data)).boxed()
             }
-        }
+        };
+
+        // Promise (progress): a stream ends only after an error.
+        let mut has_failed = false;
+        let checked = futures::stream::poll_fn(move |cx| {
+            let next = ready!(stream.poll_next_unpin(cx));
+            match &next {
+                Some(taken) => has_failed = taken.is_err(),
+                None => assert!(has_failed, "the stream of a queue has ended without an error"),
+            }
+            Poll::Ready(next)
+        });
+        checked.boxed()
     }
 
     /// Returns the next item of a stream. Other work wins the `select!` now and then, and meanwhile
