@@ -316,7 +316,8 @@ impl UndeliveredClaim {
                 (ErrorKind::QuotaExceeded, 0) if error.outcome() == Outcome::Rejected => {
                     return Err(error.with_advice(
                         "taking an item creates a node; raise the quota until the queue has room, \
-                         and keep the queue below it with Queue::with_capacity",
+                         and limit the queue with Queue::with_capacity; the quota must allow two \
+                         nodes per item, plus those of workers and dead letters",
                     ));
                 }
                 (_, 0) => return Err(error),

@@ -372,7 +372,9 @@ impl Delivery {
     /// `delay` is zero, the next worker can take the item at once.
     ///
     /// The delay is stored in ZooKeeper. So it applies to all clients, and continues even if this
-    /// client ends. It is measured with the wall clock of ZooKeeper's leader.
+    /// client ends. It is measured with the wall clock of ZooKeeper's leader. If a
+    /// [quota](znode::manual::recipes#limits-of-queues) has no room for the delay's node, the item
+    /// returns without a delay, and the client logs a warning.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::RecipeError> {
