@@ -32,6 +32,7 @@ mod real_database;
 mod recovered_orders;
 mod reports;
 mod retried_deposit;
+mod sequencer_receiver;
 mod service_under_faults;
 mod shards_under_faults;
 mod unit_test;

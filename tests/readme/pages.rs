@@ -237,6 +237,7 @@ fn deposit_and_worker_under_faults_are_those_of_the_topics() {
 #[test]
 fn examples_under_faults_are_those_of_the_recipes() {
     for (source, test) in [
+        ("guard/sequencer", "sequencer_receiver"),
         ("leader/cold_standby", "finished_job"),
         ("leader/events", "latch_events"),
         ("transaction/commit", "recovered_orders"),

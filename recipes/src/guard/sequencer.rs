@@ -18,7 +18,8 @@ const FORMAT: &str = "1";
 /// A process that receives a request together with a sequencer has two ways to
 /// [fence](znode::manual::locks#a-holder-can-lose-its-lock) its write:
 ///
-/// - If the data is in ZooKeeper, it adds [`check`](Self::check) to the write's transaction.
+/// - If the data is in ZooKeeper, it calls `sync` before it reads, and adds [`check`](Self::check)
+///   to the write's transaction.
 /// - Otherwise, it [sends the fencing
 ///   token](znode::manual::locks#the-data-is-in-a-database-send-the-token) with each read and
 ///   write, so that the database can reject lower ones. This takes no request to ZooKeeper, and
@@ -100,8 +101,9 @@ impl Sequencer {
     }
 
     /// Asks ZooKeeper whether this holder still holds the lock. The lock can be lost directly
-    /// afterwards, so this is no fence: protect a write with [`check`](Self::check) or the
-    /// [`token`](Self::token). The method takes one round trip, with a transaction and a read.
+    /// afterwards, so this is no fence: protect a write with the [`token`](Self::token), or with
+    /// `sync` and [`check`](Self::check). The method takes one round trip, with a transaction and a
+    /// read.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::LockError> {
@@ -154,17 +156,30 @@ impl Sequencer {
     /// sequence number, so no other node ever has the same name. The check needs the permission
     /// READ on the node.
     ///
-    /// ```no_run
-    /// # use std::error::Error;
-    /// # async fn example(client: znode::Client, text: &str) -> Result<(), Box<dyn Error>> {
-    /// use znode::{Op, Version};
+    /// **Call [`sync`](Client::sync) before you read what you will change.** The receiver of a
+    /// sequencer has not acquired the lock itself, so its server may still lack earlier writes under
+    /// that lock. The check does not notice that the read was stale.
+    ///
+    /// ```
+    /// use std::error::Error;
+    ///
+    /// use znode::{Client, Op};
     /// use znode_recipes::Sequencer;
     ///
-    /// let sequencer: Sequencer = text.parse()?;
-    /// let write = Op::set_data("/invoices/last", "4711", Version::ANY);
-    /// client.multi([sequencer.check(&client)?, write]).await?;
-    /// # Ok(())
-    /// # }
+    /// async fn deposit(
+    ///     client: &Client,
+    ///     sequencer: &Sequencer,
+    ///     amount: u64,
+    /// ) -> Result<(), Box<dyn Error + Send + Sync>> {
+    ///     client.sync("/balance").await?;
+    ///     let (data, stat) = client.get_data("/balance").await?;
+    ///     let balance: u64 = str::from_utf8(&data)?.parse()?;
+    ///
+    ///     // The version protects against a concurrent request of the same holder.
+    ///     let write = Op::set_data("/balance", (balance + amount).to_string(), stat.version);
+    ///     client.multi([sequencer.check(client)?, write]).await?;
+    ///     Ok(())
+    /// }
     /// ```
     ///
     /// # Errors

@@ -85,7 +85,7 @@ pub struct LeaderSelector {
 /// let turn = |term: Term| async move {
 ///     // This write takes effect only while this instance leads.
 ///     let written = term.client().set_data("/reports/by", "host-1", Version::ANY).await;
-///     // Another process fences its writes with the sequencer's `check` or `token`.
+///     // Another process fences its writes as the documentation of `Sequencer` describes.
 ///     work(term.sequencer().to_string()).await;
 ///     let lost = term.lost();
 ///     tokio::spawn(async move { println!("{} is over: {}", term.epoch(), lost.await) });
