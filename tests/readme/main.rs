@@ -13,6 +13,7 @@ mod election;
 mod explored;
 mod explored_fix;
 mod explored_service;
+mod failing_parts;
 mod finished_job;
 mod former_holder;
 mod guarded;

@@ -240,6 +240,7 @@ fn examples_under_faults_are_those_of_the_recipes() {
         ("guard/sequencer", "sequencer_receiver"),
         ("leader/cold_standby", "finished_job"),
         ("leader/events", "latch_events"),
+        ("partition/partitioner", "failing_parts"),
         ("transaction/commit", "recovered_orders"),
     ] {
         let documentation = doc_comments(&page(&format!("recipes/src/{source}.rs")).text);

@@ -141,6 +141,9 @@ impl ColdStandby {
     /// Runs one free job after another by calling `work`, until `work` returns
     /// [`Break`](ControlFlow::Break). Waits while no job is free.
     ///
+    /// Work that has failed must [pause](znode::manual::deploys#leaders-and-jobs) before it returns
+    /// `Continue`, because there is no backoff.
+    ///
     /// The instance tries the jobs in the order of their names, and begins after the one that it
     /// has run last. If the first job that it tries in a session is taken, it goes on at a random
     /// place, so that instances that start together do not race for each job.

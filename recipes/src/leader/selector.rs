@@ -275,6 +275,9 @@ impl LeaderSelector {
     /// that, and after each [`Continue`](ControlFlow::Continue), this instance joins the end of the
     /// queue again.
     ///
+    /// Work that has failed must [pause](znode::manual::deploys#leaders-and-jobs) before it returns
+    /// `Continue`, because there is no backoff.
+    ///
     /// # Errors
     /// As [`LeaderLatch::lead`](crate::LeaderLatch::lead). Also `LockLost` if the session ends
     /// while this instance leads, unless the work has already returned `Break`. If the leadership

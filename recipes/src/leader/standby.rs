@@ -203,6 +203,9 @@ impl HotStandby {
     /// [`Break`](ControlFlow::Break). This is like [`LeaderSelector::run`], but the work also gets
     /// the newest checkpoint.
     ///
+    /// Work that has failed must [pause](znode::manual::deploys#leaders-and-jobs) before it returns
+    /// `Continue`, because there is no backoff.
+    ///
     /// # Errors
     /// As [`LeaderSelector::run`].
     ///

@@ -14,11 +14,17 @@ use crate::guard::Guard;
 /// part until this value is released or dropped, or until the session ends.
 ///
 /// ```no_run
-/// # async fn read(queue: &str) {}
+/// # async fn read_batch(queue: &str) -> std::io::Result<()> { Ok(()) }
 /// # async fn example(part: znode_recipes::Part) -> Result<(), znode_recipes::LockError> {
-/// if part.run(read(part.name())).await?.is_none() {
-///     println!("{} was recalled", part.name());
-/// }
+/// let batches = async {
+///     loop {
+///         if let Err(error) = read_batch(part.name()).await {
+///             eprintln!("cannot read {}: {error}", part.name());
+///         }
+///         tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+///     }
+/// };
+/// part.run(batches).await?; // until the part is recalled
 /// part.release().await
 /// # }
 /// ```
@@ -32,9 +38,10 @@ use crate::guard::Guard;
 /// requests to other systems, so that these systems can reject a former holder's requests.
 ///
 /// If the member releases a part that is still assigned to it, the [`Share`](crate::Share) yields
-/// the part again, with a higher fencing token. A part that was lost with its session is also
-/// yielded again, if the member is [supervised](crate::Partitioner::supervised). This happens only
-/// after the old `Part` is dropped, so that no two tasks of a process work on the same part.
+/// the part again immediately, with a higher fencing token. So work that fails must pause. A part
+/// that was lost with its session is also yielded again, if the member is
+/// [supervised](crate::Partitioner::supervised). This happens only after the old `Part` is dropped,
+/// so that no two tasks of a process work on the same part.
 #[must_use = "dropping a part releases it"]
 #[doc(alias = "partition", alias = "shard")]
 pub struct Part {
@@ -115,10 +122,10 @@ impl Part {
     /// nothing, so it can be moved to another task.
     ///
     /// ```no_run
-    /// # async fn read(queue: &str) {}
+    /// # async fn read_forever(queue: &str) {}
     /// # async fn example(part: znode_recipes::Part) -> Result<(), znode_recipes::LockError> {
     /// tokio::select! {
-    ///     () = read(part.name()) => {}
+    ///     () = read_forever(part.name()) => {}
     ///     () = part.recalled() => println!("{} was recalled", part.name()),
     ///     reason = part.guard().lost() => return Err(reason.into()),
     /// }

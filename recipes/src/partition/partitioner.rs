@@ -32,36 +32,44 @@ const DEFAULT_SETTLING: Duration = Duration::from_secs(1);
 /// workers, or tables for servers. Each part belongs to at most one session at a time, even while
 /// some members do not know yet that another member has joined or left.
 ///
-/// ```no_run
-/// # async fn read_batch(queue: &str, token: znode::Zxid) -> std::io::Result<()> { Ok(()) }
-/// # async fn example(client: znode::Client) -> Result<(), znode_recipes::RecipeError> {
-/// use std::time::Duration;
-/// use znode_recipes::{Part, Partitioner};
-///
-/// // Never returns, because the share would immediately yield the released part again.
-/// async fn work(part: &Part) {
-///     loop {
-///         if let Err(error) = read_batch(part.name(), part.token()).await {
-///             eprintln!("cannot read {}: {error}", part.name());
-///         }
-///         tokio::time::sleep(Duration::from_secs(1)).await;
-///     }
-/// }
-///
-/// let queues = Partitioner::new(&client, "/work-queues", ["orders", "mails", "bills"])?;
-/// let mut share = queues.join("host-1").await?;
-/// while let Some(part) = share.recv().await {
-///     let part = part?;
-///     tokio::spawn(async move {
-///         // The work is dropped if the part is recalled, or lost with the session.
-///         if let Err(error) = part.run(work(&part)).await {
-///             println!("{error}");
-///         }
-///     });
-/// }
-/// # Ok(())
-/// # }
 /// ```
+/// use std::time::Duration;
+///
+/// use futures::TryStreamExt;
+/// use tokio::time::sleep;
+/// use znode::{Client, Zxid};
+/// use znode_recipes::{Part, Partitioner, RecipeError};
+///
+/// async fn read_queues<F: Future<Output = std::io::Result<()>>>(
+///     client: &Client,
+///     read_batch: &impl Fn(String, Zxid) -> F,
+/// ) -> Result<(), RecipeError> {
+///     let work = |part: Part| async move {
+///         // Never returns, because the share would immediately yield the released part again.
+///         let batches = async {
+///             loop {
+///                 if let Err(error) = read_batch(part.name().to_owned(), part.token()).await {
+///                     eprintln!("cannot read {}: {error}", part.name());
+///                 }
+///                 sleep(Duration::from_secs(1)).await;
+///             }
+///         };
+///         // The work is dropped if the part is recalled, or lost with the session.
+///         if let Err(error) = part.run(batches).await {
+///             eprintln!("{error}");
+///         }
+///         Ok(())
+///     };
+///
+///     let queues = Partitioner::new(client, "/work-queues", ["orders", "mails", "bills"])?;
+///     let share = queues.join("host-1").await?;
+///     share.try_for_each_concurrent(None, work).await
+/// }
+/// ```
+///
+/// If this work panics, the whole function ends, and the other members get its parts. The panic of
+/// a spawned task would only release one part, which the member would take again without a pause.
+/// So if you spawn the work, await its task, and end the member if it has panicked.
 ///
 /// A service that runs longer than its session should use [`supervised`](Self::supervised).
 ///

@@ -26,16 +26,16 @@ use crate::support::runtime::{AbortOnDrop, task_result};
 ///
 /// When the share is dropped, the member [leaves](Self::leave) in the background.
 ///
+/// [`Partitioner`](crate::Partitioner) shows how to work on the parts.
+///
 /// ```no_run
-/// # async fn work(part: znode_recipes::Part) {}
 /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::RecipeError> {
 /// use znode_recipes::{Partitioner, Share};
 ///
 /// let queues = Partitioner::new(&client, "/work-queues", ["orders", "mails", "bills"])?;
 /// let mut share: Share = queues.join("host-1").await?;
-/// while let Some(part) = share.recv().await {
-///     tokio::spawn(work(part?));
-///     println!("{} has now {:?}", share.id(), share.held());
+/// if let Some(first) = share.recv().await {
+///     println!("{} has got {}, and holds {:?}", share.id(), first?.name(), share.held());
 /// }
 /// # Ok(())
 /// # }
