@@ -200,6 +200,9 @@ impl Client {
     /// says that the closure "does not implement `FnMut`". Write `async |tx|` without `move`, and
     /// return what is needed later.
     ///
+    /// If many tasks change one node, [let them take
+    /// turns](crate::manual::transactions#change-a-node-that-others-change-too) at a local mutex.
+    ///
     /// # Nodes that do not exist
     /// ZooKeeper cannot check in a `multi` that a node does not exist. So if `body` writes, and has
     /// looked for a missing node that it does not create, the transaction creates a node at this

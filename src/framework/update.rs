@@ -28,6 +28,9 @@ impl Client {
     /// conflict on, it backs off before each attempt, for a fraction of a second. So if other
     /// clients write the node almost constantly, the call can take seconds.
     ///
+    /// If many tasks change one node, [let them take
+    /// turns](crate::manual::transactions#change-a-node-that-others-change-too) at a local mutex.
+    ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
     /// // Adds a line to a list.

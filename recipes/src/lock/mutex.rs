@@ -83,6 +83,9 @@ use crate::support::telemetry::LockKind;
 /// If another process deletes the node of a waiting client, that client notices it when it lists
 /// the queue again, and joins the queue again.
 ///
+/// If many tasks want this lock, [let them wait inside the process](znode::manual::busy_locks).
+/// Otherwise one slow holder can cause a lasting outage.
+///
 /// # Lost connections and sessions
 /// While the connection is down, a contender keeps waiting, and keeps its place in the queue if the
 /// session survives. If the reply to a create request was lost, the client searches for the node

@@ -86,6 +86,10 @@ use crate::support::telemetry::LockKind;
 /// writer.release().await
 /// # }
 /// ```
+///
+/// If many tasks want this lock, [let them wait inside the
+/// process](znode::manual::busy_locks#read-write-locks). Otherwise one slow holder can cause a
+/// lasting outage.
 #[derive(Debug, Clone)]
 #[doc(alias = "InterProcessReadWriteLock", alias = "RwLock", alias = "RWMutex")]
 pub struct ReadWriteLock {

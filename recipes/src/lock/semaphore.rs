@@ -92,8 +92,8 @@ use crate::support::telemetry::LockKind;
 ///
 /// Each waiting call has its own node, and each call that times out wakes the one behind it. So with
 /// hundreds of tasks whose timeouts pass, a grant can cost hundreds of requests instead of about ten.
-/// Let the tasks of a process wait for a local lock first, such as tokio's `Mutex`, within the same
-/// timeout, and release that lock as soon as the permit is granted.
+/// After a stall, that can cause a lasting outage. So [let the tasks wait inside the
+/// process](znode::manual::busy_locks#semaphores).
 #[derive(Debug, Clone)]
 #[doc(alias = "InterProcessSemaphoreV2")]
 pub struct Semaphore(PerSession<SessionSemaphore>);
