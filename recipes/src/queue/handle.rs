@@ -17,9 +17,10 @@ use crate::support::per_session::{PerSession, SessionState};
 ///
 /// A queue made with [`new`](Self::new) is compatible with Curator's `DistributedQueue`,
 /// [`by_priority`](Self::by_priority) with `DistributedPriorityQueue`, [`delayed`](Self::delayed)
-/// with `DistributedDelayQueue`, and [`by_id`](Self::by_id) with `DistributedIdQueue`. If
-/// applications with Curator and applications with this crate use the same queue, all of them must
-/// use the same [lock path](Self::with_claims).
+/// with `DistributedDelayQueue`, and [`by_id`](Self::by_id) with `DistributedIdQueue`. A shared queue
+/// loses or repeats items unless you meet the
+/// [conditions](znode::manual::recipes#together-with-other-libraries) on batches, compression and
+/// the [lock path](Self::with_claims).
 ///
 /// An item that cannot be processed (a poison message) does not block the other items: after a
 /// [`nack`](Delivery::nack), no worker takes this item for a while. After a number of attempts, the

@@ -24,6 +24,7 @@ use crate::support::recipe_span::RecipeSpan;
 ///
 /// By default, this queue is compatible with Curator's `SimpleDistributedQueue` and with the queue
 /// of ZooKeeper's own recipes. With [`Layout::Kazoo`], it is compatible with kazoo's `Queue`.
+/// Sharing it has [conditions](znode::manual::recipes#together-with-other-libraries).
 ///
 /// ```no_run
 /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::RecipeError> {
