@@ -204,6 +204,7 @@ impl Client {
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
+    /// // `creator_all` needs a client with an identity, as from `ConnectOptions::auth`.
     /// let private = client.with_default_acl(vec![znode::Acl::creator_all()]);
     /// private.copy_all("/app", "/app-before").await?;
     /// # Ok(())

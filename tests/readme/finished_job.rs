@@ -22,7 +22,7 @@ async fn run_jobs<F: Future<Output = std::io::Result<()>>>(
         }
         ControlFlow::Continue(())
     };
-    ColdStandby::supervised(zk, "/jobs").run(run_job).await
+    ColdStandby::supervised(zk, "/exports").run(run_job).await
 }
 
 async fn remove_job(zk: &Supervisor, shift: &Shift) -> Result<(), LockError> {
@@ -66,7 +66,7 @@ mod tests {
 
         let operator = world.connect().await.unwrap();
         for job in 0..job_count {
-            operator.ensure_path(&format!("/jobs/{job}"), Parents::Persistent).await.unwrap();
+            operator.ensure_path(&format!("/exports/{job}"), Parents::Persistent).await.unwrap();
         }
         tokio::select! {
             biased;
@@ -76,7 +76,7 @@ mod tests {
     }
 
     async fn until_all_are_removed(operator: &Client) {
-        let mut lists = operator.watch_children("/jobs");
+        let mut lists = operator.watch_children("/exports");
         loop {
             let jobs = lists.next_value().await.unwrap().unwrap();
             if jobs.into_value().unwrap().is_empty() {

@@ -89,8 +89,9 @@ use crate::support::per_session::{PerSession, SessionState};
 ///
 /// - Some members use Curator, kazoo, or this crate before version 0.1.7. They delete `ready`
 ///   whenever they leave.
-/// - There are more members than the count. If one stalls just before it deletes `ready`, and the
-///   next round begins without it, it deletes that round's node.
+/// - A round can begin without one of the members: because there are more than the count, or after
+///   several faults. If that member has stalled just before it deletes `ready`, it then deletes the
+///   new round's node.
 ///
 /// If an operator deletes the barrier's path, the members inside leave without waiting for each
 /// other. Beside kazoo, that can also happen to a member whose own node was deleted. A member that
@@ -178,7 +179,8 @@ impl DoubleBarrier {
     /// count this member twice if the application tries again. The method waits for this deletion,
     /// too, for at most `limit`. So the whole call can take twice as long as `limit`. If the
     /// deletion takes longer, for example while the connection is down, the node is deleted in the
-    /// background, or when the session ends.
+    /// background, or when the session ends. So a member that repeats a short timeout while its
+    /// connection is silent can count its own abandoned nodes, and enter too early.
     ///
     /// # Errors
     /// As [`enter`](Self::enter).

@@ -60,7 +60,7 @@ use crate::support::sessions::Sessions;
 ///         }
 ///         ControlFlow::Continue(())
 ///     };
-///     ColdStandby::supervised(zk, "/jobs").run(run_job).await
+///     ColdStandby::supervised(zk, "/exports").run(run_job).await
 /// }
 ///
 /// async fn remove_job(zk: &Supervisor, shift: &Shift) -> Result<(), LockError> {
@@ -82,7 +82,7 @@ use crate::support::sessions::Sessions;
 /// use znode_recipes::{ColdStandby, LockOptions};
 ///
 /// let strict = LockOptions::new().strict();
-/// let free = ColdStandby::new(&client, "/jobs").with_id("host-1").with_options(strict);
+/// let free = ColdStandby::new(&client, "/exports").with_id("host-1").with_options(strict);
 /// # Ok(())
 /// # }
 /// ```

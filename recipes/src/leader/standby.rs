@@ -207,7 +207,8 @@ impl HotStandby {
     /// `Continue`, because there is no backoff.
     ///
     /// # Errors
-    /// As [`LeaderSelector::run`].
+    /// As [`LeaderSelector::run`]. But a [supervised](Self::supervised) instance can also fail if
+    /// it lacks the permission to read, although the work has not returned `Break`.
     ///
     /// # Cancel safety
     /// As [`LeaderSelector::run`].

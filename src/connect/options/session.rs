@@ -25,6 +25,9 @@ impl ConnectOptions {
     /// together. For its later sessions, a [`Supervisor`](crate::Supervisor) allows at least one
     /// second, and uses the default instead of zero.
     ///
+    /// The first attempt gets at most half of this timeout. So if a handshake is slow, choose more
+    /// than twice its time.
+    ///
     /// While the network drops all packets, attempts are at most 5 s apart. A longer connect
     /// timeout can raise that, because it also gives each TCP handshake more time.
     #[doc(alias = "connectionTimeoutMs")]

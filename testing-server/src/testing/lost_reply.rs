@@ -105,7 +105,8 @@ impl TestingServer {
     }
 
     /// Delays all replies and events to clients by this duration; zero removes the delay. Messages
-    /// that are already delayed stay delayed, and the order of messages is kept.
+    /// that are already delayed stay delayed, and the order of messages is kept. In a cluster, this
+    /// server's messages to the other servers are delayed, too.
     pub fn delay_replies(&self, by: Duration) {
         self.shared().lock().delay_replies(by.min(DELAY_MAX));
     }

@@ -102,7 +102,7 @@ impl ClusterSpec {
 
     /// Sets the specification of one server. It replaces the specification from
     /// [`each`](Self::each) for this server. The tick of `each` still applies, since all servers
-    /// use the same tick.
+    /// use the same tick. As with `each`, the port is ignored.
     pub fn server(mut self, id: u64, spec: InstanceSpec) -> Self {
         self.others.insert(id, spec);
         self
