@@ -71,11 +71,16 @@ use crate::support::per_session::{PerSession, SessionState};
 /// barriers' paths. Each member repeats these steps:
 ///
 /// 1. Call [`sync`](Client::sync), because the server may lag behind, and then read the number.
-/// 2. Enter that round's barrier with [`enter_timeout`](Self::enter_timeout). After a timeout,
-///    return to step 1 without a pause: the others may be in a later round.
+/// 2. Enter that round's barrier with [`enter_timeout`](Self::enter_timeout), for example of 5 s.
+///    After a timeout, return to step 1 without a pause: the others may be in a later round. Keep
+///    the handle while the number stays the same.
 /// 3. As soon as the member is inside, call `compare_and_set(round, round + 1)`. It returns `false`
 ///    if another member was faster, which is fine.
 /// 4. Do the work, and leave with [`leave_timeout`](Inside::leave_timeout).
+///
+/// Curator's `enter` keeps its node after a timeout, and the next attempt would count that node. So
+/// a Java member must then delete the child whose `ephemeralOwner` is its session, and create a new
+/// barrier object. It also calls the counter's `initialize(0L)` at its start.
 ///
 /// After a crash or a timeout, [the nodes of a round can stay](znode::manual::costs#nodes-that-stay).
 ///
@@ -88,7 +93,8 @@ use crate::support::per_session::{PerSession, SessionState};
 /// and [`leave_timeout`](Inside::leave_timeout) in these two cases:
 ///
 /// - Some members use Curator, kazoo, or this crate before version 0.1.7. They delete `ready`
-///   whenever they leave.
+///   whenever they leave. Members that enter the same path again immediately can also keep a
+///   kazoo member from leaving, which has no timeout. So give each round its own path there, too.
 /// - A round can begin without one of the members: because there are more than the count, or after
 ///   several faults. If that member has stalled just before it deletes `ready`, it then deletes the
 ///   new round's node.

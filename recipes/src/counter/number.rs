@@ -32,6 +32,9 @@ use crate::support::per_session::{PerSession, SessionState};
 /// `Counter<i32>` with its `DistributedAtomicInteger`. With [`Layout::Kazoo`] it is compatible with
 /// kazoo's `Counter`.
 ///
+/// Sharing this recipe with other libraries has
+/// [conditions](znode::manual::recipes#together-with-other-libraries).
+///
 /// Each change is one transaction. It writes the number, unless another client has written the node
 /// since this client has read it. The transaction also writes a witness node: an ephemeral node
 /// below the number's node. If the reply is lost, the witness node shows whether the transaction

@@ -26,6 +26,9 @@ use crate::support::per_session::{PerSession, SessionState};
 /// [`Counter`](crate::Counter), but each has a write of its own. The data is compressed if the
 /// client compresses data.
 ///
+/// Sharing this recipe with other libraries has
+/// [conditions](znode::manual::recipes#together-with-other-libraries).
+///
 /// An empty node contains the empty value, even if it was created in advance or as a parent. So
 /// [`initialize`](Self::initialize) does not write it.
 #[derive(Debug, Clone)]

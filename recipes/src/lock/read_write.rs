@@ -23,6 +23,9 @@ use crate::support::telemetry::LockKind;
 /// kazoo's `ReadLock` and `WriteLock`. These wait for this lock only if it uses
 /// [`Layout::Kazoo`](crate::Layout::Kazoo).
 ///
+/// Sharing this recipe with other libraries has
+/// [conditions](znode::manual::recipes#together-with-other-libraries).
+///
 /// A reader waits for all earlier writers. A writer waits for all earlier readers and writers. So
 /// neither readers nor writers starve.
 ///

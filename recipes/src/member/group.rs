@@ -45,6 +45,9 @@ use crate::support::sessions::{Sessions, in_each_session};
 /// with kazoo's `Party`: there the node of a member is named `<hex>__party__`, and its data is the
 /// member's id, without a payload.
 ///
+/// Sharing this recipe with other libraries has
+/// [conditions](znode::manual::recipes#together-with-other-libraries).
+///
 /// ```no_run
 /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::RecipeError> {
 /// use znode_recipes::{Group, Layout};

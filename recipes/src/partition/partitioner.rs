@@ -69,7 +69,8 @@ const DEFAULT_SETTLING: Duration = Duration::from_secs(1);
 ///
 /// If this work panics, the whole function ends, and the other members get its parts. The panic of
 /// a spawned task would only release one part, which the member would take again without a pause.
-/// So if you spawn the work, await its task, and end the member if it has panicked.
+/// So if you spawn the work to use several cores, await its task, and end the member if that task
+/// has panicked.
 ///
 /// A service that runs longer than its session should use [`supervised`](Self::supervised).
 ///
@@ -113,6 +114,9 @@ const DEFAULT_SETTLING: Duration = Duration::from_secs(1);
 /// `<path>/party/<hex>-<id>`, and each part has a lock at `<path>/locks/<part>`. The list of
 /// members only determines which parts each member requests. A member has a part once it holds the
 /// lock of that part.
+///
+/// Sharing this recipe with other libraries has
+/// [conditions](znode::manual::recipes#together-with-other-libraries).
 ///
 /// # What it costs
 /// A member has one watch on the list of members, and each part costs what a
