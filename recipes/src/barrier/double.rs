@@ -78,11 +78,22 @@ use crate::support::per_session::{PerSession, SessionState};
 ///    if another member was faster, which is fine.
 /// 4. Do the work, and leave with [`leave_timeout`](Inside::leave_timeout).
 ///
-/// Curator's `enter` keeps its node after a timeout, and the next attempt would count that node. So
-/// a Java member must then delete the child whose `ephemeralOwner` is its session, and create a new
-/// barrier object. It also calls the counter's `initialize(0L)` at its start.
+/// A Java member needs three more precautions:
+///
+/// - Its `compareAndSet` fails while the counter has no node. So call `initialize(0L)` at the start.
+/// - Its `enter` can ignore the timeout if a round passes without this member. So call it in another
+///   thread, and interrupt that thread shortly after the timeout.
+/// - Its node stays after a timeout or an exception, and the next attempt would count that node. So
+///   delete the child whose `ephemeralOwner` is the member's session, and create a new barrier object.
 ///
 /// After a crash or a timeout, [the nodes of a round can stay](znode::manual::costs#nodes-that-stay).
+///
+/// kazoo's `enter` and `leave` have no timeout, so a kazoo member cannot follow these steps, and can
+/// wait forever. With a path per round, it can miss a round. At one path, members that return
+/// immediately after a timeout can keep it from leaving.
+///
+/// A member that restarts before its old session has ended counts twice, so a round can begin
+/// without another member.
 ///
 /// A member that is restarted, or that exceeds the count, can enter a round that others have
 /// already left. If such a latecomer crashes, `ready` can stay until the end of the next round, and
@@ -93,8 +104,7 @@ use crate::support::per_session::{PerSession, SessionState};
 /// and [`leave_timeout`](Inside::leave_timeout) in these two cases:
 ///
 /// - Some members use Curator, kazoo, or this crate before version 0.1.7. They delete `ready`
-///   whenever they leave. Members that enter the same path again immediately can also keep a
-///   kazoo member from leaving, which has no timeout. So give each round its own path there, too.
+///   whenever they leave.
 /// - A round can begin without one of the members: because there are more than the count, or after
 ///   several faults. If that member has stalled just before it deletes `ready`, it then deletes the
 ///   new round's node.

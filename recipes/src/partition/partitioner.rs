@@ -69,8 +69,10 @@ const DEFAULT_SETTLING: Duration = Duration::from_secs(1);
 ///
 /// If this work panics, the whole function ends, and the other members get its parts. The panic of
 /// a spawned task would only release one part, which the member would take again without a pause.
-/// So if you spawn the work to use several cores, await its task, and end the member if that task
-/// has panicked.
+///
+/// To use several cores, move the `Part` into a spawned task, and call `run` there. Await that task,
+/// and end the member if it has panicked. Do not spawn inside `run`: such a task would continue
+/// after a recall, beside the part's next holder.
 ///
 /// A service that runs longer than its session should use [`supervised`](Self::supervised).
 ///

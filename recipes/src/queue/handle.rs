@@ -167,6 +167,9 @@ impl Queue {
     /// which gives producers backpressure. If several calls of `put` run at the same time, each can
     /// exceed the capacity by one item. Producers that wait at a full queue continue in no
     /// particular order.
+    ///
+    /// All waiting calls can continue together. If that could exceed a
+    /// [quota](znode::manual::recipes#limits-of-queues), put a `tokio::sync::Mutex` around `put`.
     #[must_use]
     #[doc(alias = "maxItems")]
     #[doc(alias = "backpressure")]
