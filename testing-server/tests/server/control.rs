@@ -309,16 +309,13 @@ fn process_that_may_be_no_server_does_not_prevent_a_start() {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn stop_command_reports_that_it_may_not_stop_the_server() {
+fn stop_command_needs_no_other_program() {
     let dir = Dir::new();
     let config = dir.config("");
-    let _server = Server::start(command().arg(&config));
-    // A shell fails with the arguments of `kill`, as `kill` does with the server of another user.
-    std::os::unix::fs::symlink("/bin/sh", dir.path().join("kill")).unwrap();
+    let mut server = Server::start(command().arg(&config));
     let stopped = command().arg("stop").arg(&config).env("PATH", dir.path()).output().unwrap();
-    let text = String::from_utf8(stopped.stderr).unwrap();
-    assert!(text.contains("run this command as the user of the server"), "{text}");
-    assert_eq!(stopped.status.code(), Some(1));
+    assert!(stopped.status.success() && stopped.stdout.ends_with(b"STOPPED\n"), "{stopped:?}");
+    assert!(server.child.wait().unwrap().success());
 }
 
 /// `logrotate` truncates the log while the server runs.

@@ -8,7 +8,8 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use super::pid_file::{PidFile, is_locked, terminate};
+use super::pid_file::{PidFile, is_locked};
+use super::terminate::terminate;
 use super::{print, system_properties};
 
 /// How long `status` waits for the server.

@@ -14,6 +14,7 @@ mod runtime;
 mod serve;
 mod standard_input;
 mod system_properties;
+mod terminate;
 
 use std::io::{self, Write as _};
 use std::net::SocketAddr;

@@ -269,18 +269,6 @@ fn command_line_from_ps(pid: u32) -> String {
     }
 }
 
-/// Ends a process: with SIGTERM, or on Windows at once. Returns `false` if there is no such
-/// process, or if this user may not end it.
-pub(super) fn terminate(pid: u32) -> io::Result<bool> {
-    let (program, options) =
-        if cfg!(windows) { ("taskkill", &["/F", "/PID"][..]) } else { ("kill", &["-TERM"][..]) };
-    let sent = Command::new(program).args(options).arg(pid.to_string()).output();
-    let sent = sent.map_err(|error| {
-        io::Error::other(format!("cannot run `{program}` to end process {pid}: {error}"))
-    })?;
-    Ok(sent.status.success())
-}
-
 #[cfg(test)]
 mod tests {
     use std::io::ErrorKind::{NotFound, PermissionDenied};
@@ -304,7 +292,20 @@ mod tests {
     /// A test harness may wait for its server only after `stop` has returned.
     #[cfg(unix)]
     #[test]
-    fn ps_shows_no_command_line_for_an_ended_process_before_its_parent_waits() {
+    fn ended_process_has_no_command_line_before_its_parent_waits() {
+        use std::io::Write as _;
+
+        check_ended_process(command_line);
+        if Command::new("ps").output().is_err_and(|error| error.kind() == NotFound) {
+            // Unlike `eprintln!`, this is shown for a test that passes.
+            writeln!(io::stderr(), "`ps` is not installed, so only /proc is tested").unwrap();
+        } else {
+            check_ended_process(command_line_from_ps);
+        }
+    }
+
+    #[cfg(unix)]
+    fn check_ended_process(command_line: fn(u32) -> String) {
         use std::io::Read as _;
         use std::process::Stdio;
 
@@ -314,12 +315,12 @@ mod tests {
         shell.args(["-c", "echo; read line", PROGRAM]).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = shell.spawn().unwrap();
         child.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
-        let running = command_line_from_ps(child.id());
+        let running = command_line(child.id());
 
         drop(child.stdin.take());
         let until_ended = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
         waitid(WaitId::Pid(Pid::from_child(&child)), until_ended).unwrap();
-        let ended = command_line_from_ps(child.id());
+        let ended = command_line(child.id());
         child.wait().unwrap();
 
         assert!(running.contains(PROGRAM), "{running}");
