@@ -1,6 +1,7 @@
 //! The formats of certificates and keys that a client can use, and the errors for other formats.
 //! `testdata/` contains one certificate and its key in the formats that `keytool` 17 and OpenSSL
-//! 3.0 write.
+//! 3.0 write. A certificate that a test verifies is valid from 2020 to 2120, so that the machine's
+//! date does not matter.
 
 use std::fs;
 use std::path::{Path, PathBuf};
