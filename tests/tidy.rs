@@ -455,3 +455,15 @@ fn only_the_choice_of_the_provider_depends_on_the_feature_tls() {
     }
     assert_none(&violations);
 }
+
+/// The `Shared` of the `futures` crate can lose a wake-up between threads.
+#[test]
+fn recipes_share_futures_only_through_their_wrapper() {
+    let mut users = Vec::new();
+    for source in sources().iter().filter(|source| source.name.starts_with("recipes/src/")) {
+        if source.lines_outside_tests().iter().any(|line| code(line).contains(".shared()")) {
+            users.push(source.name.clone());
+        }
+    }
+    assert_eq!(users, ["recipes/src/support/shared_future.rs"]);
+}

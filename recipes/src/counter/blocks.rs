@@ -8,12 +8,13 @@ use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use futures::future::{BoxFuture, FutureExt, Shared, WeakShared, join_all};
+use futures::future::join_all;
 use tokio::time::Instant;
 
 use super::format::Number;
 use super::number::Counter;
 use crate::error::RecipeError;
+use crate::support::shared_future::{SharedFuture, WeakFuture};
 
 /// The reserved numbers of a handle and its clones.
 #[derive(Debug, Clone, Default)]
@@ -35,12 +36,11 @@ struct Stock {
     /// The number of calls that have ever waited. Each gets the next number as its ticket.
     tickets: u64,
     /// Weak, so that the reservation ends when all calls that wait for it are dropped.
-    refill: Option<WeakShared<Refill>>,
+    refill: Option<WeakFuture<Refilled>>,
 }
 
-/// Adds blocks to the stock. Returns the last ticket for which it was begun, and an error if a
-/// block is missing.
-type Refill = BoxFuture<'static, (u64, Result<(), RecipeError>)>;
+/// The last ticket for which a refill was begun, and an error if a block is missing.
+type Refilled = (u64, Result<(), RecipeError>);
 
 /// Counts a call as waiting.
 struct Waiter<'a> {
@@ -89,7 +89,7 @@ impl Blocks {
             // Join the refill in flight, or begin one for all waiting calls.
             let refill = {
                 let mut stock = self.stock();
-                match stock.refill.as_ref().and_then(WeakShared::upgrade) {
+                match stock.refill.as_ref().and_then(WeakFuture::upgrade) {
                     Some(refill) => refill,
                     None => {
                         let missing = stock.waiters.saturating_sub(stock.available(is_usable));
@@ -119,7 +119,7 @@ impl Blocks {
         &self,
         stock: &mut Stock,
         reservations: impl Iterator<Item = F>,
-    ) -> Shared<Refill>
+    ) -> SharedFuture<Refilled>
     where
         F: Future<Output = Result<Block, RecipeError>> + Send + 'static,
     {
@@ -143,7 +143,7 @@ impl Blocks {
             (last_ticket, refilled)
         };
 
-        let refill = refill.boxed().shared();
+        let refill = SharedFuture::new(refill);
         stock.refill = refill.downgrade();
         refill
     }

@@ -7,13 +7,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::task::{Context, Poll, ready};
 
-use futures::future::{BoxFuture, FutureExt, Shared};
+use futures::future::FutureExt;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use znode::StateListener;
 
 pub use crate::error::LostReason;
 use crate::support::runtime::Runtime;
+use crate::support::shared_future::SharedFuture;
 use crate::support::telemetry::Holding;
 
 /// A future that resolves when a guard no longer holds its lock; see
@@ -32,7 +33,7 @@ use crate::support::telemetry::Holding;
 pub struct Lost {
     pub(super) cell: Arc<LossCell>,
     /// Resolves once the reason is set.
-    announced: Shared<BoxFuture<'static, ()>>,
+    announced: SharedFuture<()>,
 }
 
 /// Stores the reason why a guard no longer holds its lock. Only the first reason counts.
@@ -56,7 +57,7 @@ pub(crate) struct LossCell {
 struct Announcement {
     /// `None` once the reason is set.
     sender: Option<oneshot::Sender<()>>,
-    announced: Shared<BoxFuture<'static, ()>>,
+    announced: SharedFuture<()>,
 }
 
 impl LossCell {
@@ -138,7 +139,7 @@ impl LossCell {
 impl Announcement {
     fn new() -> Self {
         let (sender, receiver) = oneshot::channel();
-        Self { sender: Some(sender), announced: receiver.map(drop).boxed().shared() }
+        Self { sender: Some(sender), announced: SharedFuture::new(receiver.map(drop)) }
     }
 }
 

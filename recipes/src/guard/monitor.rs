@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 
-use futures::future::{BoxFuture, FutureExt, OptionFuture, Shared};
+use futures::future::{FutureExt, OptionFuture};
 use tokio::sync::oneshot;
 use znode::__private::OrphanNode;
 use znode::{Client, ErrorKind, EventType, Reservation, StateListener};
@@ -19,6 +19,7 @@ use super::renewal::renew_until_deleted;
 use super::validity::Validity;
 use crate::node::sweep_refused;
 use crate::support::runtime::AbortOnDrop;
+use crate::support::shared_future::SharedFuture;
 
 /// The data that a client writes into the node of a lock's holder to ask for the release of the
 /// lock. Curator uses the same.
@@ -61,7 +62,7 @@ pub struct Revoked(Revocation);
 
 #[derive(Clone)]
 enum Revocation {
-    Pending(Shared<BoxFuture<'static, ()>>),
+    Pending(SharedFuture<()>),
     Requested,
 }
 
@@ -183,7 +184,7 @@ impl Task {
                 pending::<()>().await;
             }
         };
-        let revoked = Revoked(Revocation::Pending(revoked.boxed().shared()));
+        let revoked = Revoked(Revocation::Pending(SharedFuture::new(revoked)));
         Self { _handle: handle, revoked }
     }
 
@@ -223,7 +224,7 @@ impl Future for Revoked {
             if request.poll_unpin(cx).is_pending() {
                 return Poll::Pending;
             }
-            // A `Shared` panics if it is polled after its completion.
+            // A `SharedFuture` panics if it is polled after its completion.
             self.0 = Revocation::Requested;
         }
         Poll::Ready(())

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::FutureExt;
-use futures::future::{BoxFuture, Shared, WeakShared};
 use tracing::Instrument;
 use znode::{CreateMode, Error, ErrorKind, Op, Outcome, Parents, Resends};
 
@@ -20,11 +19,11 @@ use crate::node::Mode;
 use crate::node::sequence::Naming;
 use crate::support::per_session::SessionState;
 use crate::support::runtime::task_result;
+use crate::support::shared_future::{SharedFuture, WeakFuture};
 use crate::support::telemetry::LockKind;
 
 /// A check that is aborted when the last call stops waiting for it.
-pub(super) type RunningCheck = WeakShared<Check>;
-type Check = BoxFuture<'static, Result<(), RecipeError>>;
+pub(super) type RunningCheck = WeakFuture<Result<(), RecipeError>>;
 
 /// The room that a call has reserved in a shard, until this value is dropped.
 pub(super) struct Room<'a> {
@@ -77,9 +76,9 @@ impl SessionShards {
     }
 
     /// Returns the result of the running check. Starts one if none is running.
-    fn shared_check(&self) -> Shared<Check> {
+    fn shared_check(&self) -> SharedFuture<Result<(), RecipeError>> {
         let mut state = self.state();
-        if let Some(running) = state.check.as_ref().and_then(WeakShared::upgrade) {
+        if let Some(running) = state.check.as_ref().and_then(WeakFuture::upgrade) {
             return running;
         }
 
@@ -102,7 +101,7 @@ impl SessionShards {
         });
 
         // The state keeps only a weak handle, so the task is aborted when no call waits for it.
-        let running = result.boxed().shared();
+        let running = SharedFuture::new(result);
         state.check = running.downgrade();
         running
     }

@@ -9,13 +9,13 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use futures::FutureExt;
 use futures::channel::oneshot;
-use futures::future::Shared;
 use znode::ErrorKind;
 
 use super::paths::QueuePaths;
 use super::session_queue::SessionQueue;
 use crate::error::RecipeError;
 use crate::support::in_task::ScopedTask;
+use crate::support::shared_future::SharedFuture;
 
 /// The waits of a session.
 #[derive(Default)]
@@ -26,7 +26,7 @@ type Key = (String, Arc<str>, usize);
 
 /// A wait for room. It is dropped with the last call that needs it.
 struct Wait {
-    result: Shared<oneshot::Receiver<Result<(), RecipeError>>>,
+    result: SharedFuture<Result<Result<(), RecipeError>, oneshot::Canceled>>,
     _task: ScopedTask,
 }
 
@@ -78,7 +78,7 @@ impl Wait {
             // The last call may have just been dropped.
             let _ = sender.send(watch_until_room(&paths, capacity).await);
         });
-        Self { result: receiver.shared(), _task: task }
+        Self { result: SharedFuture::new(receiver), _task: task }
     }
 
     fn is_running(&self) -> bool {

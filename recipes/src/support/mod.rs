@@ -11,5 +11,6 @@ pub(crate) mod recipe_span;
 pub(crate) mod retry;
 pub(crate) mod runtime;
 pub(crate) mod sessions;
+pub(crate) mod shared_future;
 pub(crate) mod telemetry;
 pub(crate) mod uninterrupted;
