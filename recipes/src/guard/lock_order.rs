@@ -52,6 +52,8 @@ mod imp {
 
     use znode::Client;
 
+    use crate::support::telemetry::log_limited;
+
     /// The maximum number of recorded pairs of locks, where one was requested while the other was
     /// held. It limits the memory that is used. When it is reached, all pairs are forgotten.
     const PAIRS_MAX: usize = 10_000;
@@ -143,14 +145,12 @@ mod imp {
                 continue;
             }
 
-            // A pair that closes a cycle is not recorded, so each such request gets the warning.
+            // A pair that closes a cycle is not recorded, so the warning repeats.
             if orders.may_wait_for(lock, &held) {
-                tracing::warn!(
-                    held,
-                    requested = lock,
-                    "possible deadlock: a holder of the requested lock may wait for the held \
-                     lock; always acquire these locks in the same order"
-                );
+                let message = "possible deadlock: a holder of the requested lock may wait for the \
+                               held lock; always acquire these locks in the same order, unless \
+                               another future of the caller's task has the guard";
+                log_limited!(warn, client, message, lock, held, requested = lock);
             } else {
                 orders.record_pair(held, lock);
             }

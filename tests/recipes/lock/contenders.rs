@@ -188,6 +188,35 @@ async fn taking_two_locks_in_opposite_orders_causes_a_warning() {
     assert_eq!(capture.text().matches("the caller holds this lock").count(), 1);
 }
 
+/// The check treats all futures of a task as one caller, so a concurrent worker looks like this.
+#[tokio::test]
+async fn repeated_warnings_of_a_deadlock_are_limited_and_do_not_hide_other_locks() {
+    const ROUNDS: usize = 40;
+
+    let fixture = Fixture::ignoring_stalls().await;
+    let client = fixture.connect().await;
+    let (capture, _recording) = Capture::start();
+    let take = async |paths: [&str; 2]| {
+        let [first, then] = paths.map(|path| Mutex::new(&client, path));
+        let first = soon(first.lock()).await.unwrap();
+        let then = soon(then.lock()).await.unwrap();
+        drop((first, then));
+    };
+    let warnings = || capture.text().matches("a holder of the requested lock may wait").count();
+
+    take(["/busy-1", "/busy-2"]).await;
+    for _ in 0..ROUNDS {
+        take(["/busy-2", "/busy-1"]).await;
+    }
+    let repeated = warnings();
+    assert!((1..=ROUNDS / 2).contains(&repeated), "{repeated} warnings");
+    assert!(capture.text().contains("unless another future of the caller's task has the guard"));
+
+    take(["/rare-1", "/rare-2"]).await;
+    take(["/rare-2", "/rare-1"]).await;
+    assert_eq!(warnings(), repeated + 1);
+}
+
 /// A test function does not run in a tokio task, and neither does `main`.
 #[tokio::test]
 async fn locking_a_mutex_twice_outside_of_a_tokio_task_causes_a_warning() {
