@@ -1,8 +1,8 @@
 //! The example of `Partitioner`, with work that fails or panics.
 
-use std::time::Duration;
+use std::{panic::AssertUnwindSafe, time::Duration};
 
-use futures::TryStreamExt;
+use futures::{FutureExt, TryStreamExt};
 use tokio::time::sleep;
 use znode::{Client, Zxid};
 use znode_recipes::{Part, Partitioner, RecipeError};
@@ -15,8 +15,11 @@ async fn read_queues<F: Future<Output = std::io::Result<()>>>(
         // Never returns, because the share would immediately yield the released part again.
         let batches = async {
             loop {
-                if let Err(error) = read_batch(part.name().to_owned(), part.token()).await {
-                    eprintln!("cannot read {}: {error}", part.name());
+                let batch = async { read_batch(part.name().to_owned(), part.token()).await };
+                match AssertUnwindSafe(batch).catch_unwind().await {
+                    Ok(Ok(())) => {}
+                    Ok(Err(error)) => eprintln!("cannot read {}: {error}", part.name()),
+                    Err(_) => eprintln!("{} has caused a panic", part.name()),
                 }
                 sleep(Duration::from_secs(1)).await;
             }
@@ -39,7 +42,6 @@ mod tests {
 
     use tokio::time::timeout;
     use znode_testing::TestingServer;
-    use znode_tests::support::soon;
 
     use super::*;
 
@@ -65,20 +67,20 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn work_that_panics_ends_its_member_and_frees_all_parts() {
+    async fn work_that_panics_keeps_its_part_and_stops_no_other() {
         let server = TestingServer::start().await.unwrap();
-        // Without a delay, a member that spins would keep the paused clock from advancing.
-        server.delay_replies(Duration::from_millis(50));
         let client = server.connect().await.unwrap();
-        // The session outlives the member.
-        let _session = client.clone();
+        let attempts = RefCell::new(Vec::new());
+        let read_batch = |queue: String, token| {
+            attempts.borrow_mut().push(token);
+            assert_ne!(queue, "bills", "a bad record");
+            async { Ok(()) }
+        };
 
-        let member = tokio::spawn(async move {
-            read_queues(&client, &|_, _| async { panic!("no database") }).await
-        });
-        assert!(soon(member).await.unwrap_err().is_panic());
+        timeout(Duration::from_secs(10), read_queues(&client, &read_batch)).await.unwrap_err();
 
-        let tokens = failing_member(&server.connect().await.unwrap()).await;
-        assert_eq!(BTreeSet::from_iter(tokens).len(), 3);
+        let attempts = attempts.into_inner();
+        assert!((24..=30).contains(&attempts.len()), "{} attempts", attempts.len());
+        assert_eq!(BTreeSet::from_iter(attempts).len(), 3);
     }
 }

@@ -29,6 +29,8 @@ use crate::guard::Guard;
 /// # }
 /// ```
 ///
+/// If the work can panic, catch that as the example of [`Partitioner`](crate::Partitioner) does.
+///
 /// Work on the part should stop when the part is [recalled](Self::recalled), or when its
 /// [`guard`](Self::guard) is lost. [`run`](Self::run) stops the work in both cases.
 ///

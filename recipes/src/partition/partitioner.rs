@@ -33,9 +33,9 @@ const DEFAULT_SETTLING: Duration = Duration::from_secs(1);
 /// some members do not know yet that another member has joined or left.
 ///
 /// ```
-/// use std::time::Duration;
+/// use std::{panic::AssertUnwindSafe, time::Duration};
 ///
-/// use futures::TryStreamExt;
+/// use futures::{FutureExt, TryStreamExt};
 /// use tokio::time::sleep;
 /// use znode::{Client, Zxid};
 /// use znode_recipes::{Part, Partitioner, RecipeError};
@@ -48,8 +48,11 @@ const DEFAULT_SETTLING: Duration = Duration::from_secs(1);
 ///         // Never returns, because the share would immediately yield the released part again.
 ///         let batches = async {
 ///             loop {
-///                 if let Err(error) = read_batch(part.name().to_owned(), part.token()).await {
-///                     eprintln!("cannot read {}: {error}", part.name());
+///                 let batch = async { read_batch(part.name().to_owned(), part.token()).await };
+///                 match AssertUnwindSafe(batch).catch_unwind().await {
+///                     Ok(Ok(())) => {}
+///                     Ok(Err(error)) => eprintln!("cannot read {}: {error}", part.name()),
+///                     Err(_) => eprintln!("{} has caused a panic", part.name()),
 ///                 }
 ///                 sleep(Duration::from_secs(1)).await;
 ///             }
@@ -67,12 +70,12 @@ const DEFAULT_SETTLING: Duration = Duration::from_secs(1);
 /// }
 /// ```
 ///
-/// If this work panics, the whole function ends, and the other members get its parts. The panic of
-/// a spawned task would only release one part, which the member would take again without a pause.
+/// The example treats a panic like an error. Otherwise one bad record would end this member, and then
+/// each member that gets its part. A member keeps a part whose work fails, so monitor each part's
+/// progress. With `panic = "abort"`, a panic still ends the member.
 ///
-/// To use several cores, move the `Part` into a spawned task, and call `run` there. Await that task,
-/// and end the member if it has panicked. Do not spawn inside `run`: such a task would continue
-/// after a recall, beside the part's next holder.
+/// To use several cores, move the `Part` into a spawned task, and run the same work there. Do not
+/// spawn inside `run`: such a task would continue after a recall, beside the part's next holder.
 ///
 /// A service that runs longer than its session should use [`supervised`](Self::supervised).
 ///

@@ -1,6 +1,6 @@
-use std::{error::Error, pin::pin, time::Duration};
+use std::{error::Error, panic::AssertUnwindSafe, pin::pin, time::Duration};
 
-use futures::{StreamExt, stream::FuturesUnordered};
+use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
 use tokio::time::timeout;
 use znode::{Parents, Supervisor};
 use znode_recipes::{Cache, Division, Part, Partitioner, RecipeError};

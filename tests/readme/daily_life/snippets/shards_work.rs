@@ -2,7 +2,8 @@ async fn work(zk: &Supervisor, part: Part) {
     let steps = async {
         while !part.is_recalled() {
             let timed = async { timeout(Duration::from_secs(10), step(zk, &part)).await? };
-            if let Err(error) = timed.await {
+            let caught = AssertUnwindSafe(timed).catch_unwind();
+            if let Err(error) = caught.await.unwrap_or(Err("panic".into())) {
                 eprintln!("shard {} will repeat its step: {error}", part.name());
             }
             // Pauses for a minute, or until the part is recalled.
