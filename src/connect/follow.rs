@@ -201,12 +201,15 @@ impl Client {
     /// list does not change. A chroot in the connect string is ignored. A list without a scheme
     /// keeps TLS, as with [`update_hosts`](Self::update_hosts).
     ///
+    /// The updates end when the returned value is dropped, or with the session. For a
+    /// [`Supervisor`], see [New servers](crate::manual::sessions#new-servers).
+    ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
     /// use std::time::Duration;
     ///
     /// let file = "/etc/zookeeper/hosts"; // contains "zk1:2181,zk2:2181"
-    /// let _updater = client.follow_file(file, Duration::from_secs(5)); // until it is dropped
+    /// let _updater = client.follow_file(file, Duration::from_secs(5));
     /// # Ok(())
     /// # }
     /// ```

@@ -317,7 +317,8 @@ impl UndeliveredClaim {
                     return Err(error.with_advice(
                         "taking an item creates a node; raise the quota until the queue has room, \
                          and limit the queue with Queue::with_capacity; the quota must allow two \
-                         nodes per item, plus those of workers and dead letters",
+                         nodes for each item (also of waiting puts), producer and worker, and 20 \
+                         more, plus dead letters",
                     ));
                 }
                 (_, 0) => return Err(error),

@@ -248,8 +248,8 @@ impl TestingServer {
     /// Stops the server. It first refuses new connections, then closes the existing ones, then
     /// frees the port. Sessions and data are kept. Stopping a stopped server does nothing.
     ///
-    /// On Linux, the port stays reserved for [`restart`](Self::restart): other sockets only get it
-    /// if they ask for this port.
+    /// On Linux, the port is then reserved for [`restart`](Self::restart): other sockets only get
+    /// it if they ask for this port, or on rare occasions during the stop.
     ///
     /// # Cancel safety
     /// The stop begins when the future is polled for the first time. Dropping the future after that
