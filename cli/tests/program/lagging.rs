@@ -11,6 +11,9 @@ use crate::fixture::{program, run, soon};
 /// Longer than the start of the command.
 const LAG: Duration = Duration::from_millis(300);
 
+/// A minute, in ticks. The default is so close to [`LAG`] that a busy machine would lose the follower.
+const SYNC_LIMIT: u32 = 600;
+
 struct Lagging {
     _cluster: TestingCluster,
     at_leader: Client,
@@ -20,7 +23,7 @@ struct Lagging {
 impl Lagging {
     /// Starts servers that all have the node `/app`.
     async fn start() -> Self {
-        let spec = ClusterSpec::new(3).local_sessions(true);
+        let spec = ClusterSpec::new(3).local_sessions(true).sync_limit(SYNC_LIMIT);
         let cluster = soon(TestingCluster::start_with(spec)).await.unwrap();
         let leader = cluster.leader().await;
         let at_leader = cluster.server(leader).connect().await.unwrap();
