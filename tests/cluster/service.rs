@@ -26,10 +26,10 @@ async fn example_service_continues_while_all_servers_are_replaced() {
     }
 
     // The next session of the service begins when none of its first servers exists any more.
-    service.signal("-STOP").await;
+    service.signal("-STOP");
     assert!(soon(cluster.expire(last)).await);
     service_is_gone(&client).await;
-    service.signal("-CONT").await;
+    service.signal("-CONT");
     assert_ne!(service_works(&client).await, last);
     assert!(service.end().await.success());
     service_is_gone(&client).await;

@@ -151,8 +151,7 @@ async fn start_and_stop_the_program() {
     let leader = LeaderSelector::new(&client, "/leaders/report").leader().await.unwrap();
     assert_eq!(leader.unwrap().id, "bank-1");
 
-    let pid = program.id().unwrap().to_string();
-    assert!(Command::new("kill").args(["-TERM", &pid]).status().await.unwrap().success());
+    znode_tests::support::send_signal(program.id().unwrap(), "-TERM").unwrap();
     assert!(soon(program.wait()).await.unwrap().success());
     assert!(server.ephemerals().await.is_empty());
 }

@@ -91,7 +91,7 @@ impl ApacheEnsemble {
     /// Sends a signal, such as `-STOP`, to the server with this number.
     pub fn signal(&self, server: usize, name: &str) {
         let pid = fs::read_to_string(self.directory.path().join(format!("{server}/pid"))).unwrap();
-        assert!(Command::new("kill").args([name, pid.trim()]).status().unwrap().success());
+        super::send_signal(pid.trim().parse().unwrap(), name).unwrap();
     }
 
     /// Runs a command of the script for all servers at once. Returns whether it has succeeded.

@@ -5,6 +5,7 @@ mod addresses;
 mod apache;
 mod capture;
 mod controls;
+mod dates;
 mod jobs;
 mod link;
 mod open_files;
@@ -16,6 +17,7 @@ mod recorded;
 mod server;
 pub mod service;
 pub mod short_programs;
+mod signals;
 #[cfg(target_os = "linux")]
 mod threads;
 mod transaction_log;
@@ -28,6 +30,7 @@ pub use addresses::{Addresses, Silent};
 pub use apache::{Apache, ApacheEnsemble, zookeeper_script};
 pub use capture::{Capture, RecordedSpan};
 pub use controls::{given_seed, scale, scaled, size};
+pub use dates::after_all_releases;
 pub use jobs::{run_one_period, with_wall_clock};
 pub use link::{connect_wired, disconnect, end_session, expire, readmit, reconnect, state_is};
 pub use open_files::allow_many_open_files;
@@ -36,6 +39,7 @@ pub use raw::Raw;
 #[cfg(feature = "metrics")]
 pub use recorded::Recorded;
 pub use server::Ours;
+pub use signals::send_signal;
 #[cfg(target_os = "linux")]
 pub use threads::with_thread_limit;
 pub use transaction_log::longest_transaction;

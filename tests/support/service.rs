@@ -28,14 +28,13 @@ impl Service {
     }
 
     /// Sends a signal, such as `-STOP`.
-    pub async fn signal(&self, name: &str) {
-        let pid = self.0.id().expect("the process is running").to_string();
-        assert!(Command::new("kill").args([name, &pid]).status().await.unwrap().success());
+    pub fn signal(&self, name: &str) {
+        super::send_signal(self.0.id().expect("the process is running"), name).unwrap();
     }
 
     /// Ends the process with `SIGTERM`, as an orchestrator does, and waits for it.
     pub async fn end(mut self) -> ExitStatus {
-        self.signal("-TERM").await;
+        self.signal("-TERM");
         soon(self.0.wait()).await.unwrap()
     }
 }

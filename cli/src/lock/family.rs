@@ -169,12 +169,19 @@ fn from_ps() -> Vec<Process> {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write as _;
+
     use super::*;
 
     #[test]
     fn each_table_of_processes_contains_this_process() {
         let own = Process { id: getpid(), parent: nix::unistd::getppid(), is_zombie: false };
         assert!(processes(&[getpgrp()]).contains(&own));
-        assert!(from_ps().contains(&own));
+        if Command::new("ps").output().is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
+            // Unlike `eprintln!`, this is shown for a test that passes.
+            writeln!(io::stderr(), "`ps` is not installed, so only /proc is tested").unwrap();
+        } else {
+            assert!(from_ps().contains(&own));
+        }
     }
 }

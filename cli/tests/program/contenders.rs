@@ -7,12 +7,12 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use nix::pty::openpty;
-use tokio::process::{Child, Command};
+use tokio::process::Child;
 use tokio::time::{Instant, sleep};
 use znode::Random;
 use znode_recipes::Mutex;
 use znode_testing::FaultProxy;
-use znode_tests::support::{given_seed, scale, scaled, size};
+use znode_tests::support::{given_seed, scale, scaled, send_signal, size};
 
 use crate::fixture::{Fixture, soon};
 
@@ -55,11 +55,11 @@ pub(crate) fn state(process: &str) -> Option<char> {
 
 async fn strike(process: u32, proxy: &FaultProxy, blow: Blow) {
     match blow {
-        Blow::Signal(name) => signal(process, name).await,
+        Blow::Signal(name) => signal(process, name),
         Blow::Stop(time) => {
-            signal(process, "-STOP").await;
+            signal(process, "-STOP");
             sleep(time).await; // the clock of other processes cannot be paused
-            signal(process, "-CONT").await;
+            signal(process, "-CONT");
         }
         Blow::CutOff(time) => {
             proxy.stall();
@@ -70,9 +70,10 @@ async fn strike(process: u32, proxy: &FaultProxy, blow: Blow) {
 }
 
 /// Sends a signal to a process, which may have ended in the meantime.
-pub(crate) async fn signal(process: u32, name: &str) {
-    let sent = Command::new("kill").args([name, &process.to_string()]).output().await;
-    sent.unwrap();
+pub(crate) fn signal(process: u32, name: &str) {
+    if let Err(error) = send_signal(process, name) {
+        assert_eq!(error.raw_os_error(), Some(nix::libc::ESRCH), "{error}");
+    }
 }
 
 #[expect(clippy::disallowed_methods, reason = "other processes are given time to work")]
@@ -105,7 +106,7 @@ async fn two_locked_commands_never_run_at_the_same_time() {
     // Every second script has a terminal, which is hung up when `znode` has died.
     let start = |number: usize| {
         let session = format!("--session-timeout={}ms", SESSION.as_millis());
-        let line = format!("$ZNODE lock --grace 200ms {session} /l -- sh -c \"$JOB\"");
+        let line = format!("\"$ZNODE\" lock --grace 200ms {session} /l -- sh -c \"$JOB\"");
         let terminal = (number % 2 == 1).then(|| openpty(None, None).unwrap());
         let mut shell = fixture.other("setsid", &[]);
         let terminal = terminal.map(|terminal| {

@@ -196,9 +196,9 @@ async fn request_of_a_host_that_connects_again_keeps_the_time_of_its_first_attem
         }
     };
 
-    let script = format!("$ZNODE stat --json {LOCK}/$($ZNODE ls {LOCK})");
+    let script = format!("\"$ZNODE\" stat --json {LOCK}/$(\"$ZNODE\" ls {LOCK})");
     let script = format!("ZNODE_CONNECT={}; {script}", hosts.fixture.connect_string());
-    let line = r#"$ZNODE lock --connect-timeout 1s --cooldown 1h --timeout 1h $0 -- sh -c "$1""#;
+    let line = r#""$ZNODE" lock --connect-timeout 1s --cooldown 1h --timeout 1h $0 -- sh -c "$1""#;
     let mut host = hosts.fixture.other("sh", &["-c", line, LOCK, &script]);
     host.env("ZNODE_CONNECT", format!("{}/{chroot}", proxy.local_addr().unwrap()));
     let ran = tokio::select! {

@@ -29,7 +29,7 @@ async fn settings_of_a_lock_can_come_from_a_pipe() {
     let fixture = Fixture::start().await;
     let settings = format!("[a]\nconnect = {:?}\n", fixture.connect_string());
     for file in ["<(cat)", "/dev/stdin"] {
-        let line = format!("ZNODE_CONFIG={file} $ZNODE --ensemble a lock /l -- echo held");
+        let line = format!("ZNODE_CONFIG={file} \"$ZNODE\" --ensemble a lock /l -- echo held");
         let ran = run(fixture.other("bash", &["-c", &line]), settings.as_bytes()).await;
         assert_eq!(ran.text(), "held\n");
     }

@@ -157,10 +157,8 @@ impl Running {
     }
 
     #[cfg(unix)]
-    pub(crate) async fn signal(&self, name: &str) {
-        let process = self.child.id().expect("it runs").to_string();
-        let sent = Command::new("kill").args([name, &process]).status().await.unwrap();
-        assert!(sent.success());
+    pub(crate) fn signal(&self, name: &str) {
+        znode_tests::support::send_signal(self.child.id().expect("it runs"), name).unwrap();
     }
 
     /// Waits for the end of the program, and returns its exit code.

@@ -111,7 +111,7 @@ async fn cut_before_each_write(auth: &str, existing: &[Node], nodes: &[Node], op
         let is_cut = soon(relay(&mut connection, server, writes)).await;
         assert_no_secret_is_readable(&stranger, &root, nodes).await;
         if is_cut {
-            import.signal("-TERM").await;
+            import.signal("-TERM");
             import.message_with("interrupted; ").await;
             assert_eq!(import.died_of().await, 15);
             znode(&fixture, auth, &arguments, &input).await.text();
@@ -186,7 +186,7 @@ async fn piped_input_is_kept_in_a_private_file_only_after_an_interruption() {
     let (fixture, nodes) = losing_a_reply().await;
     let folder = tempfile::tempdir().unwrap();
     let shell = async |line: &str, input: &str| {
-        let mut shell = fixture.other("sh", &["-c", &line.replacen("znode", "$ZNODE", 1)]);
+        let mut shell = fixture.other("sh", &["-c", &line.replacen("znode", "\"$ZNODE\"", 1)]);
         shell.env("TMPDIR", folder.path());
         run(shell, input.as_bytes()).await
     };

@@ -32,7 +32,7 @@ pub(crate) async fn ended(process: &str) {
 /// Sends a signal to `znode lock` after its command has ended, while no server answers.
 async fn interrupt_release(lock: &mut Running, command: &str) {
     ended(command).await;
-    lock.signal("-TERM").await;
+    lock.signal("-TERM");
     let message = lock.message().await;
     assert!(message.contains("releasing the lock \"/l\""), "{message}");
 }
@@ -110,12 +110,12 @@ async fn number_of_concurrent_commands_is_limited() {
         assert_eq!(refused.out, b"");
         run(start(&["--timeout", "0"], "echo runs"), b"").await.failed(124, "is not free");
         let mut next = Running::start(start(&[], "echo runs"));
-        holders[0].signal("-TERM").await;
+        holders[0].signal("-TERM");
         assert_eq!(holders[0].died_of().await, 15);
         assert_eq!(next.line().await, "runs");
         assert_eq!(next.code().await, 0);
         for holder in &mut holders[1..] {
-            holder.signal("-TERM").await;
+            holder.signal("-TERM");
             assert_eq!(holder.died_of().await, 15);
         }
     }
@@ -128,9 +128,9 @@ async fn signals_are_passed_on_to_the_command() {
                   while :; do sleep 0.01; done";
     let mut lock = Running::start(fixture.program(&["lock", "/l", "--", "sh", "-c", script]));
     assert_eq!(lock.line().await, "ready");
-    lock.signal("-USR1").await;
+    lock.signal("-USR1");
     assert_eq!(lock.line().await, "usr1");
-    lock.signal("-TERM").await;
+    lock.signal("-TERM");
     assert_eq!(lock.line().await, "term");
     assert_eq!(lock.code().await, 3);
 }
@@ -146,7 +146,7 @@ async fn lock_holder_process_survives_termination_signals() {
     assert_eq!(lock.line().await, "ready");
     let holder = holder_of(lock.child.id().unwrap()).unwrap();
     for name in ["-INT", "-TERM", "-HUP", "-QUIT", "-USR1", "-USR2"] {
-        signal(holder, name).await;
+        signal(holder, name);
     }
     let mut stdin = lock.child.stdin.take().unwrap();
     soon(stdin.write_all(b"done\n")).await.unwrap();
@@ -162,7 +162,7 @@ async fn death_of_the_process_that_waits_for_the_lock_is_reported() {
     let mut waiting = Running::start(fixture.program(&["lock", "/l", "--", "true"]));
     soon(queued).await.unwrap();
 
-    signal(holder_of(waiting.child.id().unwrap()).unwrap(), "-KILL").await;
+    signal(holder_of(waiting.child.id().unwrap()).unwrap(), "-KILL");
     let message = waiting.message().await;
     assert!(message.contains("was killed by signal 9"), "{message:?}");
     assert_eq!(waiting.code().await, 125);
@@ -184,7 +184,7 @@ async fn interrupted_process_leaves_the_lock_queue() {
         .await;
     };
     contenders(2).await;
-    waiting.signal("-TERM").await;
+    waiting.signal("-TERM");
     contenders(1).await;
     soon(guard.release()).await.unwrap();
 }
@@ -218,7 +218,7 @@ async fn second_signal_ends_znode_lock_if_no_server_answers() {
     let mut lock = Running::start(fixture.program(&["lock", "/l", "--", "sh", "-c", ENDLESS]));
     let process = lock.line().await;
     soon(server.stop()).await;
-    lock.signal("-TERM").await;
+    lock.signal("-TERM");
     interrupt_release(&mut lock, &process).await;
     assert_eq!(lock.died_of().await, 15);
 }
@@ -236,8 +236,8 @@ async fn signal_ends_znode_lock_while_its_lock_holder_process_is_suspended() {
         }
     };
     soon(started).await;
-    signal(holder_of(process).unwrap(), "-STOP").await;
-    waiting.signal("-TERM").await;
+    signal(holder_of(process).unwrap(), "-STOP");
+    waiting.signal("-TERM");
     assert_eq!(waiting.died_of().await, 15);
     soon(guard.release()).await.unwrap();
 }
@@ -313,7 +313,7 @@ async fn lock_loss_terminates_the_command_while_znode_lock_is_suspended() {
     let arguments = ["lock", "--grace", "200ms", "/l", "--", "sh", "-c", ENDLESS];
     let mut lock = Running::start(fixture.program(&arguments));
     let process = lock.line().await;
-    lock.signal("-STOP").await;
+    lock.signal("-STOP");
     let holder = soon(Mutex::new(&client, "/l").participants()).await.unwrap().remove(0);
     soon(client.delete(&holder, -1)).await.unwrap();
     let message = lock.message().await;
@@ -324,7 +324,7 @@ async fn lock_loss_terminates_the_command_while_znode_lock_is_suspended() {
         }
     })
     .await;
-    lock.signal("-CONT").await;
+    lock.signal("-CONT");
     let code = lock.code().await;
     assert!(code == 143 || code == 137, "{code}");
 }
@@ -337,7 +337,7 @@ async fn killing_znode_lock_also_ends_its_command() {
     let mut lock = Running::start(fixture.program(&["lock", "/l", "--", "sh", "-c", ENDLESS]));
     let process = lock.line().await;
     assert!(runs(&process));
-    lock.signal("-KILL").await;
+    lock.signal("-KILL");
     let guard = soon(Mutex::new(&client, "/l").lock()).await.unwrap();
     assert!(!runs(&process), "the command runs while another client has the lock");
     soon(guard.release()).await.unwrap();
@@ -353,10 +353,10 @@ async fn signals_after_the_death_of_znode_lock_do_not_free_the_lock_too_early() 
     let mut lock = Running::start(fixture.program(&arguments));
     let process = lock.line().await;
     let holder = holder_of(lock.child.id().unwrap()).unwrap();
-    lock.signal("-KILL").await;
+    lock.signal("-KILL");
     let signals = async {
         while runs(&holder.to_string()) {
-            signal(holder, "-TERM").await;
+            signal(holder, "-TERM");
         }
     };
     let next = async {
@@ -379,9 +379,9 @@ async fn signal_ends_the_lock_holder_process_after_the_death_of_znode_lock() {
     let process = lock.line().await;
     let holder = holder_of(lock.child.id().unwrap()).unwrap();
     soon(server.stop()).await;
-    lock.signal("-KILL").await;
+    lock.signal("-KILL");
     ended(&process).await;
-    signal(holder, "-TERM").await;
+    signal(holder, "-TERM");
     let message = lock.message().await;
     assert!(message.contains("interrupted while releasing the lock \"/l\""), "{message}");
     ended(&holder.to_string()).await;
@@ -399,11 +399,11 @@ async fn suspended_znode_lock_keeps_its_lock() {
     let mut lock = Running::start(command);
     let mutex = Mutex::new(&client, "/l");
     soon(async { while mutex.participants().await.unwrap().is_empty() {} }).await;
-    lock.signal("-STOP").await;
+    lock.signal("-STOP");
     // Longer than the session timeout.
     let other = soon(in_time(mutex.lock_within(Duration::from_secs(9)))).await.unwrap();
     assert!(other.is_none(), "the lock of a stopped process was lost");
-    lock.signal("-CONT").await;
+    lock.signal("-CONT");
     let mut stdin = lock.child.stdin.take().unwrap();
     soon(stdin.write_all(b"done\n")).await.unwrap();
     assert_eq!(lock.line().await, "done");
@@ -419,7 +419,7 @@ async fn znode_elect_sets_the_id_of_the_leader() {
     leader.line().await;
     let known = soon(LeaderLatch::new(&client, "/e").leader()).await.unwrap().unwrap();
     assert_eq!(known.id, "host-1");
-    leader.signal("-TERM").await;
+    leader.signal("-TERM");
     assert_eq!(leader.died_of().await, 15);
 }
 
@@ -437,7 +437,7 @@ async fn free_lock_is_acquired_however_short_the_timeout_is() {
 #[tokio::test]
 async fn exit_code_of_the_command_is_returned_if_the_parent_ignores_sigchld() {
     let fixture = Fixture::start().await;
-    let line = "exec env --ignore-signal=CHLD $ZNODE lock /l -- sh -c 'exit 3'";
+    let line = "exec env --ignore-signal=CHLD \"$ZNODE\" lock /l -- sh -c 'exit 3'";
     run(fixture.other("sh", &["-c", line]), b"").await.failed(3, "");
 }
 
@@ -446,8 +446,8 @@ async fn sigterm_ends_a_command_that_is_stopped() {
     let fixture = Fixture::start().await;
     let mut lock = Running::start(fixture.program(&["lock", "/l", "--", "sh", "-c", ENDLESS]));
     let process = lock.line().await;
-    signal(process.parse().unwrap(), "-STOP").await;
+    signal(process.parse().unwrap(), "-STOP");
     until(|| state(&process) == Some('T')).await;
-    lock.signal("-TERM").await;
+    lock.signal("-TERM");
     assert_eq!(lock.died_of().await, 15);
 }

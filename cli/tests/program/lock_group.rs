@@ -55,8 +55,8 @@ async fn lock_is_held_until_the_worker_of_a_signalled_script_has_ended() {
     {
         let (mut lock, script, worker) = start(&fixture, &["--grace", "10ms"], script).await;
         match is_for_znode {
-            true => lock.signal(name).await,
-            false => signal(script.parse().unwrap(), name).await,
+            true => lock.signal(name),
+            false => signal(script.parse().unwrap(), name),
         }
         lock.message_with(WAITING).await;
         assert!(!runs(&script) && runs(&worker), "{name}");
@@ -72,11 +72,11 @@ async fn lock_is_held_until_the_worker_of_a_signalled_script_has_ended() {
 async fn lock_is_held_for_the_worker_if_script_and_znode_are_signalled_together() {
     let fixture = Fixture::start().await;
     let (mut lock, script, worker) = start(&fixture, &[], TRAPPING).await;
-    lock.signal("-STOP").await;
-    lock.signal("-USR1").await;
-    signal(script.parse().unwrap(), "-USR1").await;
+    lock.signal("-STOP");
+    lock.signal("-USR1");
+    signal(script.parse().unwrap(), "-USR1");
     ended(&script).await;
-    lock.signal("-CONT").await;
+    lock.signal("-CONT");
     lock.message_with(WAITING).await;
     drop(lock.child.stdin.take());
     assert_eq!(lock.code().await, 3);
@@ -96,7 +96,7 @@ async fn worker_that_outlives_its_script_is_killed_when_the_lock_is_lost() {
     let fixture = Fixture::start().await;
     let client = fixture.client().await;
     let (lock, script, worker) = start(&fixture, &["--grace", "200ms"], SCRIPT).await;
-    lock.signal("-TERM").await;
+    lock.signal("-TERM");
     ended(&script).await;
     let holder = soon(Mutex::new(&client, "/l").participants()).await.unwrap().remove(0);
     soon(client.delete(&holder, -1)).await.unwrap();
@@ -122,7 +122,7 @@ async fn zombie_in_the_process_group_does_not_keep_the_lock() {
     let group = getpgid(Some(Pid::from_raw(script.parse().unwrap()))).unwrap();
     let mut zombie = Command::new("true").process_group(group.as_raw()).spawn().unwrap();
     ended(&zombie.id().to_string()).await;
-    lock.signal("-TERM").await;
+    lock.signal("-TERM");
     assert_terminated(lock, &script).await;
     zombie.wait().unwrap();
 }

@@ -81,7 +81,7 @@ async fn ephemeral_node_exists_as_long_as_the_command_runs() {
     assert_eq!(create.line().await, "/here");
     let (data, _, deleted) = soon(client.get_data_watched("/here")).await.unwrap();
     assert_eq!(data, "me");
-    create.signal("-TERM").await;
+    create.signal("-TERM");
     assert_eq!(create.died_of().await, 15);
     soon(deleted).await.unwrap();
 }
@@ -179,7 +179,7 @@ async fn znode_watch_counts_no_reconnect_but_a_change_during_one() {
 #[tokio::test]
 async fn znode_watch_ends_with_its_reader() {
     let fixture = Fixture::start().await;
-    let line = "$ZNODE watch /w | true; exit ${PIPESTATUS[0]}";
+    let line = "\"$ZNODE\" watch /w | true; exit ${PIPESTATUS[0]}";
     run(fixture.other("bash", &["-c", line]), b"").await.failed(141, "watching /w");
 }
 

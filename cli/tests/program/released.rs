@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 use znode::Acl;
 use znode_testing::{ClientAuth, InstanceSpec, ServerTls, TestingServer};
+use znode_tests::support::after_all_releases;
 use znode_tests::support::pki::{Authority, Validity};
 
 use crate::fixture::{Fixture, SUPER, program, run, soon};
@@ -175,7 +176,10 @@ async fn start_with_data_of(revision: &str) -> (TestingServer, TempDir) {
         fs::copy(stored.join(file), copy.path().join(file)).unwrap();
     }
 
-    let spec = InstanceSpec::new().data_dir(copy.path()).super_digest(SUPER);
+    let spec = InstanceSpec::new()
+        .data_dir(copy.path())
+        .super_digest(SUPER)
+        .started_at(after_all_releases());
     (soon(TestingServer::start_with(spec)).await.unwrap(), copy)
 }
 

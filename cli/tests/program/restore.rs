@@ -184,10 +184,10 @@ async fn wrong_input_is_refused_with_its_cause_and_nothing_is_written() {
 async fn endless_input_is_refused() {
     let fixture = Fixture::start().await;
     for (line, part) in [
-        ("$ZNODE import /a < /dev/zero", "line 1: a line has more than 96 MiB"),
-        (r#"yes '{"path":"/"}' | $ZNODE diff / --file -"#, "line 2: the path \"/\" must appear"),
-        ("$ZNODE set / - < /dev/zero", "the input has more than"),
-        ("ZNODE_CONFIG=/dev/zero $ZNODE --ensemble a ls", "the input has more than"),
+        ("\"$ZNODE\" import /a < /dev/zero", "line 1: a line has more than 96 MiB"),
+        (r#"yes '{"path":"/"}' | "$ZNODE" diff / --file -"#, "line 2: the path \"/\" must appear"),
+        ("\"$ZNODE\" set / - < /dev/zero", "the input has more than"),
+        ("ZNODE_CONFIG=/dev/zero \"$ZNODE\" --ensemble a ls", "the input has more than"),
     ] {
         let line = format!("ulimit -d 500000; {line}");
         run(fixture.other("sh", &["-c", &line]), b"").await.failed(2, part);
@@ -205,7 +205,7 @@ async fn line_with_millions_of_parts_is_refused_in_little_memory() {
         ("shell", format!("create /a b {}", "a:b:r,".repeat(400_000)), 1, "that are not data"),
         ("shell", "reconfig -file /dev/zero".to_owned(), 1, "the input has more than"),
     ] {
-        let line = format!("ulimit -c 0; ulimit -d 100000; $ZNODE {command}");
+        let line = format!("ulimit -c 0; ulimit -d 100000; \"$ZNODE\" {command}");
         let refused = run(fixture.other("sh", &["-c", &line]), input.as_bytes()).await;
         refused.failed(code, part);
         assert!(refused.errors.len() < 10_000);
@@ -227,7 +227,7 @@ async fn transfers_keep_little_data_in_memory_and_say_where_they_were_interrupte
     }
     // The limit is for all private memory, including the stacks of threads.
     let limited = |arguments: &str| {
-        let line = format!("ulimit -d {}; exec $ZNODE {arguments}", NODES * LEN / 1024);
+        let line = format!("ulimit -d {}; exec \"$ZNODE\" {arguments}", NODES * LEN / 1024);
         fixture.other("sh", &["-c", &line])
     };
     let exported = run(limited("export /a"), b"").await;
@@ -236,7 +236,7 @@ async fn transfers_keep_little_data_in_memory_and_say_where_they_were_interrupte
 
     let mut export = Running::start(limited("export /a"));
     export.line().await;
-    export.signal("-TERM").await;
+    export.signal("-TERM");
     assert!(export.message().await.contains("interrupted; the export is incomplete after 2 nodes"));
     assert_eq!(export.died_of().await, 15);
 
@@ -245,7 +245,7 @@ async fn transfers_keep_little_data_in_memory_and_say_where_they_were_interrupte
     let mut import = Running::start(import);
     let mut input = import.child.stdin.take().unwrap();
     soon(input.write_all(&exported.out[..LEN])).await.unwrap();
-    import.signal("-TERM").await;
+    import.signal("-TERM");
     assert_eq!(import.message().await, "znode: interrupted; nothing was written");
     assert_eq!(import.died_of().await, 15);
 }

@@ -92,7 +92,7 @@ async fn ctrl_c_ends_the_script_that_has_called_znode() {
         ("lock /held -- true", "waiting for the lock"),
         ("shell < <(echo create -e /own; exec sleep 60)", "Created /own"),
     ] {
-        let mut terminal = Terminal::start(&fixture, &format!("$ZNODE {command}; exit 0"));
+        let mut terminal = Terminal::start(&fixture, &format!("\"$ZNODE\" {command}; exit 0"));
         terminal.shows(ready).await;
         terminal.press("\x03");
         assert_eq!(soon(terminal.shell.wait()).await.unwrap().signal(), Some(2), "{command}");
@@ -104,7 +104,7 @@ async fn locked_command_can_ask_on_the_terminal_and_be_stopped_and_continued() {
     let fixture = Fixture::start().await;
     let ask = r#"echo "asking $$."; read word < /dev/tty; echo "got $word""#;
     let script = format!(
-        "set -m; $ZNODE lock /l -- sh -c '{ask}' < /dev/null; echo stopped $?; \
+        "set -m; \"$ZNODE\" lock /l -- sh -c '{ask}' < /dev/null; echo stopped $?; \
          read; fg; echo end $?"
     );
     let mut terminal = Terminal::start(&fixture, &script);
@@ -124,20 +124,20 @@ async fn lock_is_held_on_a_terminal_until_the_worker_of_a_script_has_ended() {
     let fixture = Fixture::start().await;
     let mutex = Mutex::new(&fixture.client().await, "/l");
     for name in ["Ctrl-C", "-TERM"] {
-        let line = r#"trap : INT; CLEAR='env -i' $ZNODE lock /l -- sh -c "$SCRIPT" \
+        let line = r#"trap : INT; CLEAR='env -i' "$ZNODE" lock /l -- sh -c "$SCRIPT" \
             > >(trap '' INT; cat); echo end $?; read"#;
         let mut terminal = Terminal::start(&fixture, line);
         let [znode, script, worker] = terminal.processes().await;
         if name == "Ctrl-C" {
             terminal.press("\x03");
             // A shell handles SIGINT only after its child has ended.
-            signal(script.parse().unwrap(), "-KILL").await;
+            signal(script.parse().unwrap(), "-KILL");
         } else {
-            signal(znode.parse().unwrap(), name).await;
+            signal(znode.parse().unwrap(), name);
         }
         terminal.shows("waiting for the other processes").await;
         assert!(soon(mutex.try_lock()).await.unwrap().is_none(), "{name}");
-        signal(worker.parse().unwrap(), "-KILL").await;
+        signal(worker.parse().unwrap(), "-KILL");
         terminal.shows("end 1").await;
     }
 }
@@ -145,10 +145,10 @@ async fn lock_is_held_on_a_terminal_until_the_worker_of_a_script_has_ended() {
 #[tokio::test]
 async fn signal_of_another_process_is_passed_on_although_there_is_a_terminal() {
     let fixture = Fixture::start().await;
-    let line = r#"$ZNODE lock /l -- sh -c 'echo "znode $PPID."; exec sleep 600'; echo end $?"#;
+    let line = r#""$ZNODE" lock /l -- sh -c 'echo "znode $PPID."; exec sleep 600'; echo end $?"#;
     let mut terminal = Terminal::start(&fixture, line);
     terminal.shows("znode ").await;
-    signal(terminal.shows(".").await.parse().unwrap(), "-INT").await;
+    signal(terminal.shows(".").await.parse().unwrap(), "-INT");
     terminal.shows("end 130").await;
 }
 
@@ -158,12 +158,12 @@ async fn only_the_processes_of_the_command_are_killed_on_a_terminal() {
     let fixture = Fixture::start().await;
     let client = fixture.client().await;
     for is_killed in [false, true] {
-        let line = r#"$ZNODE lock --grace 100ms /l -- sh -c "$SCRIPT" | cat; echo end $?; read"#;
+        let line = r#""$ZNODE" lock --grace 100ms /l -- sh -c "$SCRIPT" | cat; echo end $?; read"#;
         let mut terminal = Terminal::start(&fixture, line);
         let [znode, _, worker] = terminal.processes().await;
         let mutex = Mutex::new(&client, "/l");
         if is_killed {
-            signal(znode.parse().unwrap(), "-KILL").await;
+            signal(znode.parse().unwrap(), "-KILL");
             let _guard = soon(mutex.lock()).await.unwrap();
             assert!(!runs(&worker), "the worker runs while another client has the lock");
         } else {
@@ -188,10 +188,10 @@ async fn waiting_command_names_the_holder_on_a_terminal() {
         arguments.extend(["--id", "ann\x1b", "--", "sh", "-c", "echo; exec sleep 60"]);
         let mut holder = Running::start(fixture.program(&arguments));
         holder.line().await;
-        let line = format!("stty tostop; $ZNODE {kind} -- echo runs; read");
+        let line = format!("stty tostop; \"$ZNODE\" {kind} -- echo runs; read");
         let mut terminal = Terminal::start(&fixture, &line);
         terminal.shows(message).await;
-        holder.signal("-TERM").await;
+        holder.signal("-TERM");
         terminal.shows("runs").await;
     }
 }
@@ -200,7 +200,7 @@ async fn waiting_command_names_the_holder_on_a_terminal() {
 async fn transfers_show_their_progress_on_a_terminal() {
     let fixture = Fixture::start().await;
     soon(fixture.client().await.create("/a", "", CreateMode::Persistent)).await.unwrap();
-    let line = "$ZNODE export /a | $ZNODE import /b; $ZNODE diff /a /b; echo end $?";
+    let line = "\"$ZNODE\" export /a | \"$ZNODE\" import /b; \"$ZNODE\" diff /a /b; echo end $?";
     let mut terminal = Terminal::start(&fixture, line);
     for text in ["exporting: ", "checking [", "writing [", "1 created", "comparing: ", "end 0"] {
         terminal.shows(text).await;
@@ -210,7 +210,7 @@ async fn transfers_show_their_progress_on_a_terminal() {
 #[tokio::test]
 async fn check_announces_its_writes_on_a_terminal() {
     let fixture = Fixture::start().await;
-    let mut terminal = Terminal::start(&fixture, "$ZNODE check --requests 7; read");
+    let mut terminal = Terminal::start(&fixture, "\"$ZNODE\" check --requests 7; read");
     terminal.shows("sending 7 test writes through each server, to nodes /znode-check-").await;
     terminal.shows("1 servers").await;
 }
@@ -218,11 +218,11 @@ async fn check_announces_its_writes_on_a_terminal() {
 #[tokio::test]
 async fn adopted_processes_do_not_stay_as_zombies() {
     let fixture = Fixture::start().await;
-    let line = r#"$ZNODE lock /l -- sh -c '(sleep 600 & echo "orphan $!."); read line'"#;
+    let line = r#""$ZNODE" lock /l -- sh -c '(sleep 600 & echo "orphan $!."); read line'"#;
     let mut terminal = Terminal::start(&fixture, line);
     terminal.shows("orphan ").await;
     let orphan = terminal.shows(".").await;
-    signal(orphan.parse().unwrap(), "-KILL").await;
+    signal(orphan.parse().unwrap(), "-KILL");
     until(|| state(&orphan).is_none()).await;
 }
 
@@ -231,7 +231,8 @@ async fn terminal_shows_why_the_cooldown_skips_a_command() {
     let fixture = Fixture::start().await;
     fixture.ok(&["lock", "--cooldown", "1h", "/l", "--", "true"]).await;
 
-    let mut terminal = Terminal::start(&fixture, "$ZNODE lock --cooldown 1h /l -- false; echo $?.");
+    let mut terminal =
+        Terminal::start(&fixture, "\"$ZNODE\" lock --cooldown 1h /l -- false; echo $?.");
     terminal.shows("skipping the command: a run under the lock \"/l\" has succeeded").await;
     terminal.shows("anyway").await;
     assert_eq!(terminal.shows(".").await.trim(), "0");

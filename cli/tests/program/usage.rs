@@ -164,15 +164,13 @@ async fn command_prints_no_error_if_the_pipe_for_its_output_is_closed() {
 #[tokio::test]
 async fn command_with_a_full_output_pipe_can_be_interrupted() {
     use tokio::io::AsyncReadExt as _;
-    use tokio::process::Command;
 
     let fixture = Fixture::start().await;
     fixture.run_with(&["create", "/a", "-"], &[b'x'; 500_000]).await.text();
     let mut get = fixture.program(&["get", "/a"]).spawn().unwrap();
     // The rest does not fit into the pipe.
     let first = soon(get.stdout.as_mut().unwrap().read_u8()).await.unwrap();
-    let process = get.id().unwrap().to_string();
-    assert!(Command::new("kill").args(["-TERM", &process]).status().await.unwrap().success());
+    znode_tests::support::send_signal(get.id().unwrap(), "-TERM").unwrap();
     assert_eq!((first, soon(get.wait()).await.unwrap().signal()), (b'x', Some(15)));
 }
 

@@ -11,7 +11,7 @@ use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::interval;
 use znode::{Client, ConnectOptions};
 pub(crate) use znode_tests::support::soon;
-use znode_tests::support::{GUARD, zookeeper_script};
+use znode_tests::support::{GUARD, send_signal, zookeeper_script};
 
 use crate::words;
 
@@ -174,12 +174,12 @@ impl Member {
     }
 
     pub(crate) fn signal(&self, signal: &str) {
-        let pid = self.process.as_ref().expect("the process is running").id().to_string();
-        assert!(Command::new("kill").args([signal, &pid]).status().unwrap().success());
+        let pid = self.process.as_ref().expect("the process is running").id();
+        send_signal(pid, signal).unwrap();
         // A running thread may continue for a moment.
         #[expect(clippy::disallowed_methods, reason = "a loop without an await cannot use `soon`")]
         let sent_at = Instant::now();
-        while signal == "-STOP" && !is_stopped(&pid) {
+        while signal == "-STOP" && !is_stopped(pid) {
             assert!(sent_at.elapsed() < GUARD, "process {pid} does not stop");
             std::thread::yield_now();
         }
@@ -193,10 +193,10 @@ impl Member {
 }
 
 /// Returns whether all threads of a process are stopped.
-fn is_stopped(pid: &str) -> bool {
+fn is_stopped(pid: u32) -> bool {
     if !Path::new("/proc/self").exists() {
         // macOS stops a process as a whole.
-        let ps = Command::new("ps").args(["-o", "stat=", "-p", pid]).output().unwrap();
+        let ps = Command::new("ps").args(["-o", "stat=", "-p", &pid.to_string()]).output().unwrap();
         assert!(ps.status.success(), "the process {pid} has ended");
         return ps.stdout.trim_ascii_start().starts_with(b"T");
     }

@@ -28,8 +28,7 @@ async fn signal_stops_a_server_and_keeps_its_data() {
         let mut server = Server::start(command().arg(&config));
         let client = Client::connect(&server.connect_string).await.unwrap();
         client.create(&format!("/{signal}"), b"", CreateMode::Persistent).await.unwrap();
-        let sent = Command::new("kill").args([signal, &server.child.id().to_string()]).status();
-        assert!(sent.unwrap().success());
+        znode_tests::support::send_signal(server.child.id(), signal).unwrap();
         assert!(server.child.wait().unwrap().success(), "{signal}");
         let text = errors(server.child.stderr.take().unwrap());
         assert!(text.contains("zoo.cfg:5: colour: no such key"), "{text}");
@@ -63,8 +62,7 @@ fn signal_stops_a_server_that_still_loads_its_data() {
     assert!(Command::new("mkfifo").arg(&snapshot).status().unwrap().success());
     let mut server = command().arg(&config).spawn().unwrap();
     let _pipe = in_time(move || fs::File::options().write(true).open(snapshot).unwrap());
-    let sent = Command::new("kill").args(["-TERM", &server.id().to_string()]).status();
-    assert!(sent.unwrap().success());
+    znode_tests::support::send_signal(server.id(), "-TERM").unwrap();
     assert!(in_time(move || server.wait().unwrap()).success());
 }
 

@@ -145,8 +145,7 @@ async fn idle_clients_do_not_use_up_the_file_descriptors_for_snapshots() {
     let mut attempts = 0..10_000;
     assert!(attempts.any(|_| send(&address, &hello()).is_some()), "no more clients are admitted");
 
-    let pid = server.child.id().to_string();
-    assert!(Command::new("kill").args(["-TERM", &pid]).status().unwrap().success());
+    znode_tests::support::send_signal(server.child.id(), "-TERM").unwrap();
     let ended = server.child.wait().unwrap();
     let log = errors(server.child.stderr.take().unwrap());
     assert!(ended.success() && !log.contains(" ERROR "), "{log}");

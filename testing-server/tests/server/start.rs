@@ -42,8 +42,7 @@ fn reason(refused: Output) -> String {
 /// Stops a server with a signal, as an operator does, and returns its log.
 #[cfg(unix)]
 fn terminate(mut server: Server) -> String {
-    let pid = server.child.id().to_string();
-    assert!(Command::new("kill").args(["-TERM", &pid]).status().unwrap().success());
+    znode_tests::support::send_signal(server.child.id(), "-TERM").unwrap();
     assert!(server.child.wait().unwrap().success());
     server.child.stderr.take().map(errors).unwrap_or_default()
 }

@@ -10,7 +10,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use znode::CreateMode;
 use znode_recipes::{LockErrorKind, Mutex};
-use znode_tests::support::{scaled, spawn};
+use znode_tests::support::{scaled, send_signal, spawn};
 
 use crate::fixture::{Fixture, LOCK, SHORT, children_are, soon};
 
@@ -61,11 +61,6 @@ impl Holder {
     }
 }
 
-pub(crate) async fn signal(pid: u32, name: &str) {
-    let sent = Command::new("kill").args([name, &pid.to_string()]).status().await.unwrap();
-    assert!(sent.success());
-}
-
 /// A resource outside of ZooKeeper, which refuses tokens that are lower than the highest it has
 /// seen.
 #[derive(Default)]
@@ -90,14 +85,14 @@ async fn resumed_process_cannot_write_after_its_session_has_expired() {
     for _ in 0..3 {
         let (mut holder, token) = Holder::hold(&fixture).await;
         assert!(resource.write(token));
-        signal(holder.pid(), "-STOP").await;
+        send_signal(holder.pid(), "-STOP").unwrap();
         // The next client gets the lock as soon as the session has ended.
         let next = soon(Mutex::new(&client, LOCK).lock()).await.unwrap();
         assert!(resource.write(next.token().0));
         let written = next.client().set_data("/record", "next", znode::Version::ANY);
         let stat = soon(written).await.unwrap();
         holder.stdin.write_all(b"write\n").await.unwrap();
-        signal(holder.pid(), "-CONT").await;
+        send_signal(holder.pid(), "-CONT").unwrap();
         let output = holder.next_result().await;
         assert!(output.starts_with(&format!("refused {:?}", LockErrorKind::LockLost)), "{output}");
         assert!(!output.ends_with("Unknown"), "{output}");
@@ -161,11 +156,11 @@ async fn critical_sections_under_a_lock_lose_no_update() {
             killed += 1;
             holders[victim] = start(&fixture, &tally);
         } else {
-            signal(pid, "-STOP").await;
+            send_signal(pid, "-STOP").unwrap();
             let past_its_session = SHORT + SHORT / 2;
             let time = if faults.is_multiple_of(3) { past_its_session } else { SHORT / 4 };
             tokio::time::sleep(time).await; // the clock of other processes cannot be paused
-            signal(pid, "-CONT").await;
+            send_signal(pid, "-CONT").unwrap();
         }
         faults += 1;
         tokio::time::sleep(Duration::from_millis(20)).await; // lets the holders make progress

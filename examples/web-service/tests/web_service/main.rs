@@ -73,8 +73,7 @@ impl Replica {
 
     #[cfg(unix)]
     async fn terminate(mut self) {
-        let pid = self.process.id().unwrap().to_string();
-        assert!(Command::new("kill").args(["-TERM", &pid]).status().await.unwrap().success());
+        znode_tests::support::send_signal(self.process.id().unwrap(), "-TERM").unwrap();
         assert!(soon(self.process.wait()).await.unwrap().success());
     }
 }

@@ -14,10 +14,10 @@ async fn example_service_continues_in_a_new_session() {
         Service::start(env!("CARGO_BIN_EXE_service-under-test"), &fixture.connect_string());
     let first = service_works(&client).await;
 
-    service.signal("-STOP").await;
+    service.signal("-STOP");
     fixture.expire(first).await;
     service_is_gone(&client).await;
-    service.signal("-CONT").await;
+    service.signal("-CONT");
     let second = service_works(&client).await;
     assert_ne!(first, second);
 
