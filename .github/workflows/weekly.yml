@@ -64,6 +64,21 @@ jobs:
       # A Mac's terminal allows only so many open files.
       - run: ulimit -Sn 256 && cargo test
 
+  # The same commands with a new user's Rust. The other jobs that build znode have a fixed version.
+  newest-rust:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Install Rust
+        run: |
+          rustup update --no-self-update stable
+          rustup default stable
+      - run: cargo run -p znode-examples --example lock
+      - run: cargo test
+
   advisories:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
