@@ -76,6 +76,7 @@ macro_rules! table {
 
 type Texts = Configuration<String>;
 
+#[allow(unreachable_code, reason = "`PeriodicJob::run` returns only with an error")]
 pub(super) const WORK: &[Work] = table![
     "LeaderLatch::join" Keeps |source, path| open!(source, LeaderLatch(path)).join(),
     "LeaderSelector::run" Keeps |source, path| open!(source, LeaderSelector(path)).run(lead).await?,
