@@ -357,6 +357,8 @@ async fn signals_after_the_death_of_znode_lock_do_not_free_the_lock_too_early() 
     let signals = async {
         while runs(&holder.to_string()) {
             signal(holder, "-TERM");
+            // The contender and the server run on this thread, too.
+            yield_now().await;
         }
     };
     let next = async {
