@@ -148,8 +148,8 @@ mod imp {
             // A pair that closes a cycle is not recorded, so the warning repeats.
             if orders.may_wait_for(lock, &held) {
                 let message = "possible deadlock: a holder of the requested lock may wait for the \
-                               held lock; always acquire these locks in the same order, unless \
-                               another future of the caller's task has the guard";
+                               held lock; always acquire these locks in the same order (a false \
+                               alarm if another future of the caller's task has the guard)";
                 log_limited!(warn, client, message, lock, held, requested = lock);
             } else {
                 orders.record_pair(held, lock);

@@ -74,8 +74,10 @@ const DEFAULT_SETTLING: Duration = Duration::from_secs(1);
 /// each member that gets its part. A member keeps a part whose work fails, so monitor each part's
 /// progress. With `panic = "abort"`, a panic still ends the member.
 ///
-/// To use several cores, move the `Part` into a spawned task, and run the same work there. Do not
-/// spawn inside `run`: such a task would continue after a recall, beside the part's next holder.
+/// To use several cores, move the `Part` into a spawned task, and run the same work there. An
+/// uncaught panic of that task would release the part, which the member would take again without a
+/// pause. Do not spawn inside `run`: such a task would continue after a recall, beside the part's
+/// next holder.
 ///
 /// A service that runs longer than its session should use [`supervised`](Self::supervised).
 ///

@@ -316,9 +316,9 @@ impl UndeliveredClaim {
                 (ErrorKind::QuotaExceeded, 0) if error.outcome() == Outcome::Rejected => {
                     return Err(error.with_advice(
                         "taking an item creates a node; raise the quota until the queue has room, \
-                         and limit the queue with Queue::with_capacity; the quota must allow two \
-                         nodes for each item (also of waiting puts), producer and worker, and 20 \
-                         more, plus dead letters",
+                         and limit the queue with Queue::with_capacity; the quota must allow \
+                         2 * (capacity + items of waiting puts + producers + workers) + 20 nodes, \
+                         plus those of dead letters",
                     ));
                 }
                 (_, 0) => return Err(error),

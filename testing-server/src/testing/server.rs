@@ -249,7 +249,7 @@ impl TestingServer {
     /// frees the port. Sessions and data are kept. Stopping a stopped server does nothing.
     ///
     /// On Linux, the port is then reserved for [`restart`](Self::restart): other sockets only get
-    /// it if they ask for this port, or on rare occasions during the stop.
+    /// it if they ask for this port. On rare occasions, another socket gets it before it is reserved.
     ///
     /// # Cancel safety
     /// The stop begins when the future is polled for the first time. Dropping the future after that

@@ -190,7 +190,7 @@ async fn taking_two_locks_in_opposite_orders_causes_a_warning() {
 
 /// The check treats all futures of a task as one caller, so a concurrent worker looks like this.
 #[tokio::test]
-async fn repeated_warnings_of_a_deadlock_are_limited_and_do_not_hide_other_locks() {
+async fn repeated_warnings_of_a_deadlock_are_limited_for_each_requested_lock() {
     const ROUNDS: usize = 40;
 
     let fixture = Fixture::ignoring_stalls().await;
@@ -210,7 +210,7 @@ async fn repeated_warnings_of_a_deadlock_are_limited_and_do_not_hide_other_locks
     }
     let repeated = warnings();
     assert!((1..=ROUNDS / 2).contains(&repeated), "{repeated} warnings");
-    assert!(capture.text().contains("unless another future of the caller's task has the guard"));
+    assert!(capture.text().contains("if another future of the caller's task has the guard"));
 
     take(["/rare-1", "/rare-2"]).await;
     take(["/rare-2", "/rare-1"]).await;
