@@ -3,12 +3,12 @@
 
 use std::fs;
 
-use znode::{ConnectOptions, ErrorKind, TlsConnector, TlsFault, TlsOptions};
+use znode::{ErrorKind, TlsConnector, TlsFault, TlsOptions};
 use znode_testing::{ClientAuth, InstanceSpec, ServerTls, TestingServer};
 use znode_tests::support::Capture;
 use znode_tests::support::pki::{Authority, Identity, Validity};
 
-use crate::fixture::{refused, soon};
+use crate::fixture::{long_timeouts, refused, soon};
 use crate::key_stores::file;
 
 /// Starts our server with this certificate.
@@ -22,7 +22,7 @@ fn address(server: &TestingServer, host: &str) -> String {
 }
 
 async fn connects(tls: TlsOptions, to: &str) {
-    let client = soon(ConnectOptions::new().tls(tls).connect(to)).await.unwrap();
+    let client = soon(long_timeouts().tls(tls).connect(to)).await.unwrap();
     soon(client.exists("/")).await.unwrap();
 }
 
@@ -213,7 +213,7 @@ async fn self_signed_client_certificate_is_accepted_if_the_server_trusts_it() {
         let showing = |us: Identity| trusting(&authority.pem).client_certificate(us.pem, us.key);
         refused(showing(Identity::self_signed("billing", &[], Validity::Now)), &to).await;
         if is_known {
-            let options = ConnectOptions::new().tls(showing(us));
+            let options = long_timeouts().tls(showing(us));
             let client = soon(options.connect(&to)).await.unwrap();
             let known = soon(client.who_am_i()).await.unwrap();
             assert!(known.iter().any(|info| info.user == "CN=billing"), "{known:?}");
@@ -241,7 +241,7 @@ async fn error_names_the_client_certificate_that_the_server_has_refused() {
         let tls = trusting(&authority.pem).client_certificate(us.pem, us.key);
         // The client tries again until it has read the server's alert: the connection may be reset
         // before.
-        let options = ConnectOptions::new().tls(tls).fail_fast(true);
+        let options = long_timeouts().tls(tls).fail_fast(true);
         let error = soon(options.connect(&address(&server, "localhost"))).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Tls(TlsFault::Refused), "{error}");
         assert!(error.to_string().contains(part), "{error}");
@@ -262,7 +262,7 @@ async fn own_certificate_can_follow_that_of_its_issuer() {
     let server = TestingServer::start_with(InstanceSpec::new().tls(tls)).await.unwrap();
     let us = issuer_first("billing");
     let tls = trusting(&authority.pem).client_certificate(us.pem, us.key);
-    let options = ConnectOptions::new().tls(tls);
+    let options = long_timeouts().tls(tls);
     let client = soon(options.connect(&address(&server, "localhost"))).await.unwrap();
     let known = soon(client.who_am_i()).await.unwrap();
     assert!(known.iter().any(|info| info.user == "CN=billing"), "{known:?}");
@@ -325,7 +325,9 @@ async fn server_logs_why_it_does_not_support_the_certificate_of_a_client() {
         let spec = InstanceSpec::new().tls(tls.client_certificates(ClientAuth::Need, trusted));
         let server = TestingServer::start_with(spec).await.unwrap();
         let tls = trusting(&authority.pem).client_certificate(pem, key);
-        refused(tls, &address(&server, "localhost")).await;
+        // For an attempt that times out, the server would log another reason.
+        let options = long_timeouts().tls(tls).fail_fast(true);
+        soon(options.connect(&address(&server, "localhost"))).await.unwrap_err();
         let log = log.text();
         let line = log.lines().find(|line| line.contains("TLS handshake with a client failed"));
         assert!(line.is_some_and(|line| line.contains(why)), "{log}");

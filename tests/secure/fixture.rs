@@ -9,9 +9,9 @@ use std::time::Duration;
 use tempfile::TempDir;
 use znode::{Client, ConnectOptions, Error, ErrorKind, TlsOptions};
 use znode_testing::{ClientAuth, InstanceSpec, ServerTls, TestingServer};
-use znode_tests::support::Apache;
 use znode_tests::support::pki::{Authority, Validity};
 pub(crate) use znode_tests::support::soon;
+use znode_tests::support::{Apache, GUARD};
 
 /// How long a client tries to connect when it should be refused. The second time is for a server
 /// that has just started.
@@ -99,7 +99,9 @@ impl Fixture {
     }
 
     pub(crate) async fn connect(&self, tls: TlsOptions) -> Client {
-        soon(ConnectOptions::new().tls(tls).connect(&self.secure())).await.unwrap()
+        soon(ConnectOptions::new().connect_timeout(GUARD).tls(tls).connect(&self.secure()))
+            .await
+            .unwrap()
     }
 }
 
@@ -159,6 +161,12 @@ impl Files {
         fs::write(&path, content).unwrap();
         path
     }
+}
+
+/// Returns options for a busy machine, where TLS handshakes can take longer than the default
+/// timeouts. The session timeout also limits each attempt to connect.
+pub(crate) fn long_timeouts() -> ConnectOptions {
+    ConnectOptions::new().connect_timeout(GUARD).session_timeout(GUARD)
 }
 
 /// Returns the error of a client that cannot connect.

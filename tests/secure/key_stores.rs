@@ -7,14 +7,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use znode::{
-    Client, ConnectConfig, ConnectOptions, ErrorKind, KeyStore, TlsConnector, TlsError, TlsFault,
-    TlsOptions,
+    Client, ConnectConfig, ErrorKind, KeyStore, TlsConnector, TlsError, TlsFault, TlsOptions,
 };
 use znode_testing::{ClientAuth, InstanceSpec, ServerTls, TestingServer};
 use znode_tests::support::Capture;
 use znode_tests::support::pki::{Authority, Validity};
 
-use crate::fixture::{Files, soon};
+use crate::fixture::{Files, long_timeouts, soon};
 
 /// The password of the stores in `testdata/`.
 pub(crate) const PASSWORD: &str = "tip-top";
@@ -63,7 +62,7 @@ async fn client_certificates_can_be_loaded_from_key_stores_of_all_formats() {
         let tls = TlsOptions::new()
             .root_certificates(authority.pem.as_str())
             .key_store(store.password(PASSWORD));
-        let client = soon(ConnectOptions::new().tls(tls).connect(&to)).await;
+        let client = soon(long_timeouts().tls(tls).connect(&to)).await;
         let client = client.unwrap_or_else(|error| panic!("{name}: {error}"));
         let known = soon(client.who_am_i()).await.unwrap();
         assert!(known.iter().any(|info| info.user == "CN=billing"), "{name}: {known:?}");
@@ -205,7 +204,7 @@ async fn client_uses_a_changed_key_store_for_new_connections() {
         .trust_store(KeyStore::file(trusted))
         .key_store(KeyStore::file(us.clone()));
     let (log, _guard) = Capture::start();
-    let options = ConnectOptions::new().tls(tls);
+    let options = long_timeouts().tls(tls);
     let client = soon(options.clone().connect(&to)).await.unwrap();
     assert_eq!(known_as(&client).await, "CN=old");
 
@@ -239,7 +238,7 @@ async fn concurrent_connections_all_use_a_changed_trust_store() {
     let files = Files::new();
     let trusted = files.put("trusted.pem", &authority.pem);
     let tls = TlsOptions::new().trust_store(KeyStore::file(trusted));
-    let options = ConnectOptions::new().tls(tls).fail_fast(true);
+    let options = long_timeouts().tls(tls).fail_fast(true);
     soon(options.clone().connect(&to)).await.unwrap().close().await.unwrap();
 
     // Many certificates, so that the other connections arrive while the first one parses them.

@@ -8,9 +8,9 @@ use futures::future::join_all;
 use znode::{ConnectOptions, CreateMode, KeyStore, TlsOptions, Version};
 use znode_testing::{InstanceSpec, TestingServer};
 use znode_tests::support::Capture;
-use znode_tests::support::pki::{Authority, BRIEF, Identity, Validity, replacements};
+use znode_tests::support::pki::{Authority, Identity, Validity, replaced_validity, replacements};
 
-use crate::fixture::{Files, refused, soon};
+use crate::fixture::{Files, long_timeouts, refused, soon};
 use crate::key_stores::{PASSWORD, file};
 
 /// How many clients connect at the same time, again and again.
@@ -37,7 +37,7 @@ fn store(identity: &Identity) -> String {
 /// Returns options that trust this certificate and all certificates that it has issued. The client
 /// does not try to connect a second time.
 fn trusting(pem: &str) -> ConnectOptions {
-    ConnectOptions::new().tls(TlsOptions::new().root_certificates(pem)).fail_fast(true)
+    long_timeouts().tls(TlsOptions::new().root_certificates(pem)).fail_fast(true)
 }
 
 /// Connects a client, writes with it, and closes it.
@@ -51,7 +51,7 @@ async fn visit(options: &ConnectOptions, to: &str) {
 #[tokio::test]
 async fn changed_certificates_cause_no_failed_requests() {
     let (authority, files) = (Authority::new("ca"), Files::new());
-    let issue = || authority.issue("zk", &["localhost"], Validity::For(BRIEF));
+    let issue = || authority.issue("zk", &["localhost"], replaced_validity());
     let keys = files.put("keys.pem", store(&issue()));
     let lines = format!("ssl.clientAuth=none\nssl.keyStore.location={}", keys.display());
     let (_server, to) = start(&lines).await;
@@ -137,8 +137,8 @@ async fn server_reloads_a_changed_trust_store() {
 
     // This store contains the certificate of `billing` alone, and has another password.
     files.put("trusted.p12", fs::read(file("trust.p12")).unwrap());
-    visit(&ConnectOptions::new().tls(former.clone()), &to).await;
+    visit(&long_timeouts().tls(former.clone()), &to).await;
     files.put("password", PASSWORD);
-    visit(&ConnectOptions::new().tls(billing), &to).await;
+    visit(&long_timeouts().tls(billing), &to).await;
     refused(former, &to).await;
 }

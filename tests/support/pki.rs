@@ -9,12 +9,18 @@ use rcgen::{
 };
 
 /// The validity of certificates that a test replaces while they are in use.
-pub const BRIEF: Duration = Duration::from_secs(20);
+const BRIEF: Duration = Duration::from_secs(20);
 
 /// Returns how many certificates a test replaces, and the minimum time for which each is used. By
 /// default, a few are replaced without a pause. A scale above 1 is the number of certificates.
 pub fn replacements(few: usize) -> (usize, Duration) {
     super::size((few, Duration::ZERO), (super::scaled(1), BRIEF / 2))
+}
+
+/// Returns the validity of those certificates. They expire only at a scale above 1, because a busy
+/// machine could otherwise be too late with a replacement.
+pub fn replaced_validity() -> Validity {
+    super::size(Validity::Now, Validity::For(BRIEF))
 }
 
 /// A certificate authority.

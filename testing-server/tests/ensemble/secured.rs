@@ -5,7 +5,7 @@ use std::time::Instant;
 use std::{fs, process};
 
 use tempfile::TempDir;
-use znode_tests::support::pki::{Authority, BRIEF, Identity, Validity, replacements};
+use znode_tests::support::pki::{Authority, Identity, Validity, replaced_validity, replacements};
 
 use crate::judge::agree;
 use crate::load::Load;
@@ -245,7 +245,7 @@ async fn changed_certificates_are_used_for_new_connections_between_servers() {
         #[expect(clippy::disallowed_methods, reason = "certificates expire")]
         let replaced = Instant::now();
         let next = Authority::new("znode tests");
-        let identity = next.issue("server", &["127.0.0.1"], Validity::For(BRIEF));
+        let identity = next.issue("server", &["127.0.0.1"], replaced_validity());
         // Both issuers are trusted until the new certificate is there.
         directory.put("trusted.pem", &format!("{}{}", authority.pem, next.pem));
         directory.put("keys.pem", &format!("{}{}", identity.key, identity.pem));
