@@ -268,16 +268,16 @@ async fn own_certificate_can_follow_that_of_its_issuer() {
     assert!(known.iter().any(|info| info.user == "CN=billing"), "{known:?}");
 }
 
-/// Created by `openssl x509 -req -signkey client.key -days 36500`, which adds no extensions.
+/// Created by `openssl x509 -req -signkey client.key -days 36524`, which adds no extensions.
 const VERSION_1: (&str, &str) = (
     "-----BEGIN CERTIFICATE-----
-MIIBHzCBxwIUVqyaTBQrxVKlSuP4q8xdRFibqYowCgYIKoZIzj0EAwIwEjEQMA4G
-A1UEAwwHYmlsbGluZzAgFw0yNjEyMjIxNjAwMDdaGA8yMTI2MTEyODE2MDAwN1ow
+MIIBIDCBxwIUTy39MqcNDBHLlVmJbCfBAwVC6mAwCgYIKoZIzj0EAwIwEjEQMA4G
+A1UEAwwHYmlsbGluZzAgFw0yMDAxMDEwMDAwMDBaGA8yMTIwMDEwMTAwMDAwMFow
 EjEQMA4GA1UEAwwHYmlsbGluZzBZMBMGByqGSM49AgEGCCqGSM49AwEHA0IABHKC
 hAuynsODiuu7AAMSMakjh1EW3wXUXdpzasFowHYYnIDnWNynjAF4eBmZukjLX8B9
-Y6hjTI/X337ZDJtEOaMwCgYIKoZIzj0EAwIDRwAwRAIgHV/e2t1Mczh2DbAIXUuC
-TGoHE+5ahFRkdg02Bt3hSwcCIC4yaMEekZiA2qliZIjNC8k9XHFqB1yLzHBr0bvi
-/lti
+Y6hjTI/X337ZDJtEOaMwCgYIKoZIzj0EAwIDSAAwRQIhAL0lbLZC/a5JTjCszkb0
+o36huV+lbPjxWYZv1nAbSo87AiB7OFt8lXfIi4hlAnJu4E7WUbLQgFZb22XWdMia
+DefUBg==
 -----END CERTIFICATE-----
 ",
     "-----BEGIN PRIVATE KEY-----
