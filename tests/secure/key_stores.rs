@@ -5,13 +5,14 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::mpsc;
 
 use znode::{
     Client, ConnectConfig, ErrorKind, KeyStore, TlsConnector, TlsError, TlsFault, TlsOptions,
 };
 use znode_testing::{ClientAuth, InstanceSpec, ServerTls, TestingServer};
-use znode_tests::support::Capture;
 use znode_tests::support::pki::{Authority, Validity};
+use znode_tests::support::{Capture, GUARD};
 
 use crate::fixture::{Files, long_timeouts, soon};
 
@@ -240,6 +241,12 @@ async fn concurrent_connections_all_use_a_changed_trust_store() {
     let tls = TlsOptions::new().trust_store(KeyStore::file(trusted));
     let options = long_timeouts().tls(tls).fail_fast(true);
     soon(options.clone().connect(&to)).await.unwrap().close().await.unwrap();
+
+    // A connection waits only briefly for the one that reads the files, so the clock must stand
+    // still. A paused clock does that while a blocking task runs.
+    tokio::time::pause();
+    let (_running, ended) = mpsc::channel::<()>();
+    tokio::task::spawn_blocking(move || ended.recv_timeout(GUARD));
 
     // Many certificates, so that the other connections arrive while the first one parses them.
     files.put("trusted.pem", Authority::new("other").pem.repeat(200));

@@ -7,8 +7,8 @@ use std::time::Instant;
 use futures::future::join_all;
 use znode::{ConnectOptions, CreateMode, KeyStore, TlsOptions, Version};
 use znode_testing::{InstanceSpec, TestingServer};
-use znode_tests::support::Capture;
 use znode_tests::support::pki::{Authority, Identity, Validity, replaced_validity, replacements};
+use znode_tests::support::{Capture, ignore_stalls};
 
 use crate::fixture::{Files, long_timeouts, refused, soon};
 use crate::key_stores::{PASSWORD, file};
@@ -50,6 +50,8 @@ async fn visit(options: &ConnectOptions, to: &str) {
 /// New clients get the new certificate.
 #[tokio::test]
 async fn changed_certificates_cause_no_failed_requests() {
+    // If the check of its files takes too long, the server uses the previous certificate.
+    ignore_stalls();
     let (authority, files) = (Authority::new("ca"), Files::new());
     let issue = || authority.issue("zk", &["localhost"], replaced_validity());
     let keys = files.put("keys.pem", store(&issue()));
