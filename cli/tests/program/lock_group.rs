@@ -6,8 +6,8 @@ use std::process::{Command, Stdio};
 use nix::unistd::{Pid, getpgid};
 use znode_recipes::Mutex;
 
-use crate::contenders::signal;
-use crate::fixture::{Fixture, Running, soon};
+use crate::contenders::{signal, state};
+use crate::fixture::{Fixture, Running, soon, until};
 use crate::lock::{ended, runs};
 
 /// A script that prints its process number and then that of its worker. The worker ignores signals,
@@ -73,6 +73,8 @@ async fn lock_is_held_for_the_worker_if_script_and_znode_are_signalled_together(
     let fixture = Fixture::start().await;
     let (mut lock, script, worker) = start(&fixture, &[], TRAPPING).await;
     lock.signal("-STOP");
+    let znode = lock.child.id().unwrap().to_string();
+    until(|| state(&znode) == Some('T')).await;
     lock.signal("-USR1");
     signal(script.parse().unwrap(), "-USR1");
     ended(&script).await;
