@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn signal_is_not_sent_to_an_ended_process_or_that_of_another_user() {
+    fn missing_process_or_permission_counts_as_not_sent() {
         assert!(was_sent(7, Ok(())).unwrap());
         for error in [Errno::SRCH, Errno::PERM, Errno::ACCESS] {
             assert!(!was_sent(7, Err(error)).unwrap(), "{error}");
