@@ -267,7 +267,7 @@ impl Client {
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
-    /// let _updater = client.follow_config(); // until it is dropped
+    /// let _updater = client.follow_config(); // until it is dropped, or the session ends
     /// # Ok(())
     /// # }
     /// ```
