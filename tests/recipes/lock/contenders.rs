@@ -11,7 +11,9 @@ use znode_recipes::{LostReason, Mutex, Place, Progress, Waiting};
 use crate::fixture::{
     Fixture, LOCK, children_are, contenders, delete, is_pending, make_lock, soon,
 };
-use znode_tests::support::{Capture, in_time, spawn};
+#[cfg(debug_assertions)]
+use znode_tests::support::in_time;
+use znode_tests::support::{Capture, spawn};
 
 async fn place(waiting: &mut Waiting) -> Place {
     match soon(waiting.next()).await.expect("the stream has not ended").unwrap() {
@@ -157,6 +159,7 @@ async fn a_released_guard_reports_no_revocation() {
 }
 
 /// The order of locks is checked in debug builds only.
+#[cfg(debug_assertions)]
 #[tokio::test]
 async fn taking_two_locks_in_opposite_orders_causes_a_warning() {
     let fixture = Fixture::ignoring_stalls().await;
@@ -189,6 +192,7 @@ async fn taking_two_locks_in_opposite_orders_causes_a_warning() {
 }
 
 /// The check treats all futures of a task as one caller, so a concurrent worker looks like this.
+#[cfg(debug_assertions)]
 #[tokio::test]
 async fn repeated_warnings_of_a_deadlock_are_limited_for_each_requested_lock() {
     const ROUNDS: usize = 40;
@@ -218,6 +222,7 @@ async fn repeated_warnings_of_a_deadlock_are_limited_for_each_requested_lock() {
 }
 
 /// A test function does not run in a tokio task, and neither does `main`.
+#[cfg(debug_assertions)]
 #[tokio::test]
 async fn locking_a_mutex_twice_outside_of_a_tokio_task_causes_a_warning() {
     let fixture = Fixture::ignoring_stalls().await;
