@@ -152,6 +152,7 @@ async fn circumstances(options: &Options) -> Result<String, Error> {
     let output = async |program: &str, arguments: &[&str]| {
         output_of(Command::new(program).args(arguments)).await
     };
+    let version = env!("CARGO_PKG_VERSION");
     let revision = output("git", &["rev-parse", "--short", "HEAD"]).await?;
     let changes = output("git", &["diff", "--name-only", "HEAD", "--", ":!*.md"]).await?;
     let changes = if changes.is_empty() { "" } else { ", with uncommitted changes" };
@@ -177,7 +178,7 @@ async fn circumstances(options: &Options) -> Result<String, Error> {
     let peers = output(PEERS, &["versions"]).await?.replace('\n', ", ");
 
     Ok(format!(
-        "at revision {revision}{changes}{build}, on {cores} \
+        "at revision {revision} of znode {version}{changes}{build}, on {cores} \
          cores of {model}, with {system} and a load average of {load} at the start. Apache \
          ZooKeeper {apache}, {peers}; {rust}, {java}, {python}. The files of all servers are in \
          `{disk}` ({storage})."
