@@ -204,7 +204,7 @@ fn readme_rows() -> [(&'static str, Row); 7] {
         ("Taking a free lock, with a network round trip of 20 ms", distant(Workload::FreeLock)),
         ("Handing a lock to the next waiter, on that network", distant(Workload::HandOver)),
         (
-            "Additions to one counter by 100 tasks in five clients (znode combines those of a client)",
+            "Additions to one counter by 100 tasks in five clients (znode combines each client's additions)",
             Row::direct(Workload::Contention(Contest::HOT_COUNTER, Measure::Rate)),
         ),
         ("Reads by 64 tasks in one client", Row::direct(Workload::Reads { tasks: 64 })),
