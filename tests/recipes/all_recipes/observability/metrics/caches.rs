@@ -1,6 +1,7 @@
 //! Caches, subscriptions and providers whose data is old.
 
 use znode::CreateMode;
+use znode::proto::OpCode;
 use znode_recipes::{Cache, Configuration, Discovery, Strategy};
 use znode_tests::support::{disconnect, expire, readmit};
 
@@ -49,8 +50,10 @@ async fn cache_is_stale_until_it_has_read_its_nodes_again_and_after_its_end() {
     let cache = Cache::node(&client, "/node").start().await.unwrap();
     assert_eq!(scene.lines(""), [""; 0]);
     disconnect(&client, &wire).await;
+    // The cache's jitter can be zero, so the wire holds its read back.
+    let before_read = wire.before(OpCode::Exists, 1, async || (stale(), cache.is_current()));
     readmit(&client, &wire).await;
-    assert_eq!((stale(), cache.is_current()), (1, false));
+    assert_eq!(before_read.await, (1, false));
     pass(1).await;
     assert_eq!((stale(), cache.is_current()), (0, true));
 
