@@ -50,9 +50,9 @@ impl AddWatchMode {
 /// # Persistent and default watches
 impl Client {
     /// Sets a persistent watch on a node, and returns its watcher, a stream of changes. The node
-    /// need not exist. The watch remains until the watcher is dropped. After a reconnect, the
-    /// client sets it again, and the stream yields [`Gap`](crate::WatchUpdate::Gap), because
-    /// servers do not report the changes in between.
+    /// need not exist. The watch remains until the watcher is dropped or the session ends. After a
+    /// reconnect within the session, the client sets it again, and the stream yields
+    /// [`Gap`](crate::WatchUpdate::Gap), because servers do not report the changes in between.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
