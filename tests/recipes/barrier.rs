@@ -724,3 +724,30 @@ async fn member_that_backs_off_notices_a_short_lived_ready_node() {
     other.multi(ops).await.unwrap();
     let _inside = soon(entering).await.unwrap();
 }
+
+/// The member reads `ready` again after a backoff, and after a reconnect.
+#[tokio::test(start_paused = true)]
+async fn member_notices_a_short_lived_ready_node_just_before_it_reads_again() {
+    for is_reconnect in [false, true] {
+        let Race { client, wire, other, server: _server } = Race::start().await;
+        let barrier = double(&client, if is_reconnect { 2 } else { 1 });
+        wire.throttle_next(OpCode::Multi, 1_000);
+        let mut entering = pin!(barrier.enter());
+        assert_waits(&mut entering).await;
+        until_idle().await;
+
+        let ready = format!("{DOUBLE}/ready");
+        let ops =
+            [Op::create(&ready, "", CreateMode::Persistent), Op::delete(&ready, Version::ANY)];
+        let opening = wire.before(OpCode::Exists, 1, async || {
+            // Let the server restore the watch first.
+            until_idle().await;
+            other.multi(ops).await.unwrap()
+        });
+        if is_reconnect {
+            wire.cut();
+        }
+        let (entered, _) = tokio::join!(soon(entering), opening);
+        let _inside = entered.unwrap();
+    }
+}

@@ -6,12 +6,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures::StreamExt;
 use futures::future::try_join_all;
+use futures::{FutureExt, StreamExt};
+use tokio::task::coop::unconstrained;
 use znode::__private::read_after_sync;
 use znode::{
     Client, CreateMode, ErrorKind, EventType, OneshotWatcher, Op, Outcome, Parents, SessionId,
-    Stat, State, StateStream, Version, Zxid,
+    Stat, State, StateStream, Version, WatchedEvent, Zxid,
 };
 
 use super::inside::Inside;
@@ -177,16 +178,21 @@ impl Entrance {
     /// any more.
     async fn wait_for_others(&self, member: &OwnedNode) -> Result<bool, RecipeError> {
         let mut backoff = RetryBackoff::new();
+        // A watcher that has not fired is kept until the next one is set, so that no event is lost
+        // between the two.
+        let mut previous_watcher = None;
         loop {
             // The stream begins with the current state. Skip it, so that only changes follow.
             let mut states = self.client.states();
             let _current_state = states.next().await;
 
             // Only a write of `ready` that is newer than this member's node opens its round.
-            let (ready, watcher) = self.read_ready().await?;
-            let mut watcher = pin!(watcher);
+            let (ready, mut watcher) = self.read_ready().await?;
             let opened_at = ready.as_ref().map(|stat| stat.mzxid);
             if opened_at.is_some_and(|zxid| zxid > member.czxid()) {
+                return Ok(true);
+            }
+            if previous_watcher.take().is_some_and(has_seen_opening) {
                 return Ok(true);
             }
 
@@ -204,8 +210,8 @@ impl Entrance {
             // there is no event, so check again after a reconnect.
             let event = tokio::select! {
                 biased;
-                event = &mut watcher => event.map_err(|error| self.failed(error))?,
-                () = reconnected(&mut states) => continue,
+                event = &mut watcher => Some(event),
+                () = reconnected(&mut states) => None,
                 // The count is valid only if `ready` has not changed since it was read.
                 () = future::ready(()), if has_enough_members => {
                     if self.write_ready(member, ready.as_ref()).await? {
@@ -214,14 +220,18 @@ impl Entrance {
                     // Another member may open the round during the backoff.
                     tokio::select! {
                         biased;
-                        event = &mut watcher => event.map_err(|error| self.failed(error))?,
-                        () = backoff.next(&self.client) => continue,
+                        event = &mut watcher => Some(event),
+                        () = backoff.next(&self.client) => None,
                     }
                 }
             };
+            let Some(event) = event else {
+                previous_watcher = Some(watcher);
+                continue;
+            };
 
             // After any other event, such as the deletion of an old `ready`, check again.
-            if matches!(event.kind, EventType::NodeCreated | EventType::NodeDataChanged) {
+            if opens_round(&event.map_err(|error| self.failed(error))?) {
                 return Ok(true);
             }
         }
@@ -336,6 +346,17 @@ impl SessionState for Entrance {
             ..Self::new(client, Arc::clone(&self.path), self.count)
         }
     }
+}
+
+/// Returns whether this event reports a write of the `ready` node.
+fn opens_round(event: &WatchedEvent) -> bool {
+    matches!(event.kind, EventType::NodeCreated | EventType::NodeDataChanged)
+}
+
+/// Returns whether a watcher of the `ready` node has already received an event that opens a round.
+fn has_seen_opening(watcher: OneshotWatcher) -> bool {
+    // Without `unconstrained`, a task that has used up its budget would not see the event.
+    matches!(unconstrained(watcher).now_or_never(), Some(Ok(event)) if opens_round(&event))
 }
 
 /// Waits until the client is connected again. Waits forever if the session ends.
