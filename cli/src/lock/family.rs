@@ -9,8 +9,8 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::fs;
-use std::io;
+use std::fs::{self, File};
+use std::io::{self, Read as _};
 use std::path::Path;
 use std::process::Command;
 
@@ -20,6 +20,9 @@ use nix::unistd::{Pid, getpgid, getpgrp, getpid};
 pub(super) const SUPERVISOR: &str = "ZNODE_LOCK_PID";
 /// The environment variable with the fencing token of the lock.
 pub(super) const TOKEN: &str = "ZNODE_LOCK_TOKEN";
+
+/// Linux's limit for the size of a process's arguments and environment, in bytes.
+const ENVIRONMENT_MAX: usize = 6 << 20;
 
 /// A command, and the processes that it has started. Those in a process group of their own do not
 /// count, unless the command itself has created that group, as `timeout` does.
@@ -39,6 +42,15 @@ pub(super) enum Orphans {
     Adopted { except: BTreeSet<Pid> },
     /// Their environment contains these entries.
     Marked([String; 2]),
+}
+
+/// The result of one search for the members of a family.
+#[derive(Debug)]
+pub(super) struct Search {
+    /// The members that have not ended.
+    pub(super) running: BTreeSet<Pid>,
+    /// Whether the search could decide for each process whether it is a member.
+    pub(super) is_complete: bool,
 }
 
 /// A line of the table of processes.
@@ -67,13 +79,20 @@ impl Orphans {
         Self::Marked([format!("{SUPERVISOR}={supervisor}"), format!("{TOKEN}={token}")])
     }
 
-    fn contain(&self, process: &Process) -> bool {
+    /// Returns whether the process is an orphan of the command. An unreadable environment means
+    /// that it is not. An empty one gives `None`, because Linux also shows it during `exec`.
+    fn contain(&self, process: &Process) -> Option<bool> {
         match self {
-            Self::Adopted { except } => process.parent == getpid() && !except.contains(&process.id),
+            Self::Adopted { except } => {
+                Some(process.parent == getpid() && !except.contains(&process.id))
+            }
             Self::Marked(marks) => {
-                let all = fs::read(format!("/proc/{}/environ", process.id)).unwrap_or_default();
+                let Ok(all) = environment(process.id) else { return Some(false) };
+                if all.is_empty() {
+                    return None;
+                }
                 let entries = || all.split(|byte| *byte == 0);
-                marks.iter().all(|mark| entries().any(|entry| entry == mark.as_bytes()))
+                Some(marks.iter().all(|mark| entries().any(|entry| entry == mark.as_bytes())))
             }
         }
     }
@@ -89,12 +108,18 @@ impl Family {
         self.command
     }
 
-    /// Returns the members that have not ended.
-    pub(super) fn running(&self) -> BTreeSet<Pid> {
+    /// Searches for the members that have not ended.
+    pub(super) fn search(&self) -> Search {
         let all = processes(&[self.group, self.command]);
         let mut known = self.known.borrow_mut();
+        let mut is_complete = true;
         let (mut members, mut others): (Vec<Process>, Vec<Process>) =
-            all.into_iter().partition(|one| known.contains(&one.id) || self.orphans.contain(one));
+            all.into_iter().partition(|one| {
+                let is_member =
+                    if known.contains(&one.id) { Some(true) } else { self.orphans.contain(one) };
+                is_complete &= is_member.is_some() || one.is_zombie;
+                is_member == Some(true)
+            });
 
         // Add the children of each member, and then theirs.
         let mut next = 0;
@@ -102,13 +127,17 @@ impl Family {
             members.extend(others.extract_if(.., |other| other.parent == parent));
             next += 1;
         }
+
+        // Once the command has ended, an unrelated process can get its id.
+        let has_command = known.contains(&self.command) && getpgid(Some(self.command)).is_ok();
         *known = members.iter().map(|member| member.id).collect();
 
         // The command counts even if the table of processes cannot be read.
-        if getpgid(Some(self.command)).is_ok() && known.insert(self.command) {
+        if has_command && known.insert(self.command) {
             members.push(Process { id: self.command, parent: self.group, is_zombie: false });
         }
-        members.iter().filter(|member| !member.is_zombie).map(|member| member.id).collect()
+        let running = members.iter().filter(|member| !member.is_zombie).map(|member| member.id);
+        Search { running: running.collect(), is_complete }
     }
 }
 
@@ -137,6 +166,14 @@ pub(super) fn processes(groups: &[Pid]) -> Vec<Process> {
     let entries = fs::read_dir("/proc").into_iter().flatten();
     let ids = entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
     ids.map(Pid::from_raw).filter(|id| is_member(*id)).filter_map(from_proc).collect()
+}
+
+/// Reads a process's environment in one call, because an `exec` between two calls would cut it off.
+fn environment(id: Pid) -> io::Result<Vec<u8>> {
+    let mut all = vec![0; ENVIRONMENT_MAX];
+    let len = File::open(format!("/proc/{id}/environ"))?.read(&mut all)?;
+    all.truncate(len);
+    Ok(all)
 }
 
 fn from_proc(id: Pid) -> Option<Process> {
@@ -172,6 +209,17 @@ mod tests {
     use std::io::Write as _;
 
     use super::*;
+
+    #[test]
+    fn process_that_gets_the_id_of_an_ended_command_is_no_member() {
+        let unused = Pid::from_raw(i32::MAX);
+        let mut family = Family::new(unused, unused, Orphans::marked(unused, 1));
+        assert!(family.search().running.is_empty());
+
+        // A test cannot choose the id of a new process, so it changes that of the command.
+        family.command = getpid();
+        assert!(family.search().running.is_empty());
+    }
 
     #[test]
     fn each_table_of_processes_contains_this_process() {

@@ -42,7 +42,8 @@ const CHECKS_PER_TIMEOUT: u32 = 40;
 const POLL: Duration = Duration::from_millis(10);
 
 /// How many times the process that holds the lock checks whether the killed command has ended. A
-/// killed command ends at once, unless the operating system keeps it.
+/// killed command ends at once, unless the operating system keeps it. The limit also ends the wait
+/// for a process whose environment stays empty.
 const POLLS_AFTER_KILL_MAX: u32 = 100;
 
 /// How long this process waits until a message is written. Standard error may be stuck, for example
@@ -320,24 +321,25 @@ impl HeldLock {
         let mut actions = Vec::new();
         supervision.step(now()?, Input::Lost, &mut actions);
 
-        let mut is_killed = false;
+        let mut is_kill_due = false;
         let mut polls_after_kill = 0;
         while command.is_running() && polls_after_kill < POLLS_AFTER_KILL_MAX {
             for action in actions.drain(..) {
-                // A command of another user cannot be ended. Then this process holds the lock as
-                // long as the command runs.
                 match action {
-                    Action::Kill => is_killed = command.send(Signal::SIGKILL).is_ok(),
+                    Action::Kill => is_kill_due = true,
                     _ => drop(command.send(Signal::SIGTERM)),
                 }
+            }
+
+            // SIGKILL is repeated, because a process is not recognised during its `exec`. A command
+            // of another user cannot be ended, so this process holds the lock while sending fails.
+            if is_kill_due && command.send(Signal::SIGKILL).is_ok() {
+                polls_after_kill += 1;
             }
 
             sleep(POLL).await;
             supervision.step(now()?, Input::SafeUntil(self.safe_until()?), &mut actions);
             supervision.step(now()?, Input::Timer, &mut actions);
-            if is_killed {
-                polls_after_kill += 1;
-            }
         }
         Ok(())
     }

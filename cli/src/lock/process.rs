@@ -64,7 +64,7 @@ impl Target {
         let mut signalled = BTreeSet::new();
         let mut result = Ok(());
         for _ in 0..rounds {
-            let new = &family.running() - &signalled;
+            let new = &family.search().running - &signalled;
             if new.is_empty() {
                 break;
             }
@@ -90,8 +90,8 @@ impl Target {
         send(group_id(group), Some(signal)).map(drop)
     }
 
-    /// Returns whether one of the processes still runs. Zombies do not count: in a container, there
-    /// may be no process that reaps them.
+    /// Returns whether one of the processes may still run. Zombies do not count: in a container,
+    /// there may be no process that reaps them.
     pub(super) fn is_running(&self) -> bool {
         // A search can miss a process that is started meanwhile by one that then ends.
         !(self.seems_ended() && self.seems_ended())
@@ -105,7 +105,10 @@ impl Target {
                 let members = processes(&[*group]);
                 !members.is_empty() && members.iter().all(|member| member.is_zombie)
             }
-            Self::Family(family) => family.running().is_empty(),
+            Self::Family(family) => {
+                let search = family.search();
+                search.is_complete && search.running.is_empty()
+            }
         }
     }
 }
@@ -160,4 +163,31 @@ fn may_start(parent: u32, gate: RawFd) -> io::Result<bool> {
 
     // The parent may have died before the operating system was asked to watch it.
     Ok(is_open && parent_id() == parent)
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use std::io::Write as _;
+    use std::process::Stdio;
+
+    use super::*;
+
+    /// During `exec`, a process of the command has an empty environment, too.
+    #[test]
+    fn command_may_still_run_while_an_environment_in_its_group_is_empty() {
+        for (environment, is_running) in [(None, true), (Some(("OTHER", "1")), false)] {
+            let mut cat = Command::new("cat");
+            cat.env_clear().envs(environment).process_group(0);
+            let mut cat = cat.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+            // The echo shows that its own `exec` is over.
+            cat.stdin.as_mut().unwrap().write_all(b"\n").unwrap();
+            cat.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+
+            let group = Pid::from_raw(cat.id().try_into().unwrap());
+            let ended_command = i32::MAX;
+            let target = Target::new(ended_command, group, Orphans::marked(Pid::this(), 1));
+            assert_eq!(target.unwrap().is_running(), is_running);
+            cat.wait().unwrap();
+        }
+    }
 }
