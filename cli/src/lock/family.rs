@@ -21,8 +21,9 @@ pub(super) const SUPERVISOR: &str = "ZNODE_LOCK_PID";
 /// The environment variable with the fencing token of the lock.
 pub(super) const TOKEN: &str = "ZNODE_LOCK_TOKEN";
 
-/// Linux's limit for the size of a process's arguments and environment, in bytes.
-const ENVIRONMENT_MAX: usize = 6 << 20;
+/// The first size of the buffer for a process's environment, in bytes. Linux allows 6 MiB, but
+/// clearing such a buffer slows a search down so much that it misses short-lived processes.
+const ENVIRONMENT_BUFFER: usize = 16 << 10;
 
 /// A command, and the processes that it has started. Those in a process group of their own do not
 /// count, unless the command itself has created that group, as `timeout` does.
@@ -170,10 +171,15 @@ pub(super) fn processes(groups: &[Pid]) -> Vec<Process> {
 
 /// Reads a process's environment in one call, because an `exec` between two calls would cut it off.
 fn environment(id: Pid) -> io::Result<Vec<u8>> {
-    let mut all = vec![0; ENVIRONMENT_MAX];
-    let len = File::open(format!("/proc/{id}/environ"))?.read(&mut all)?;
-    all.truncate(len);
-    Ok(all)
+    let mut all = vec![0; ENVIRONMENT_BUFFER];
+    loop {
+        let len = File::open(format!("/proc/{id}/environ"))?.read(&mut all)?;
+        if len < all.len() {
+            all.truncate(len);
+            return Ok(all);
+        }
+        all = vec![0; 2 * len];
+    }
 }
 
 fn from_proc(id: Pid) -> Option<Process> {
@@ -219,6 +225,24 @@ mod tests {
         // A test cannot choose the id of a new process, so it changes that of the command.
         family.command = getpid();
         assert!(family.search().running.is_empty());
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn environment_that_exceeds_the_first_buffer_is_read_whole() {
+        use std::process::Stdio;
+
+        let value = "x".repeat(3 * ENVIRONMENT_BUFFER);
+        let mut cat = Command::new("cat");
+        cat.env_clear().env("A", &value);
+        let mut cat = cat.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        // The echo shows that its `exec` is over.
+        cat.stdin.as_mut().unwrap().write_all(b"\n").unwrap();
+        cat.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+
+        let all = environment(Pid::from_raw(cat.id().try_into().unwrap())).unwrap();
+        assert!(all == format!("A={value}\0").as_bytes(), "read {} bytes", all.len());
+        cat.wait().unwrap();
     }
 
     #[test]
