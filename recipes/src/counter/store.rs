@@ -90,13 +90,6 @@ impl Store {
                 witnesses.ensure_exists().await?;
                 return Ok(Attempt::Replaced(None));
             }
-            Some(stat) if stat.version == Version::ANY => {
-                // Servers count up to this version, which is -1: a write with it would replace any
-                // version.
-                let what = "the node's version number has overflowed to -1, so the data cannot be \
-                            changed safely; to continue, write the data once with Version::ANY";
-                return Err(RecipeError::exhausted(path, what));
-            }
             Some(stat) => {
                 if may_be_container(stat) {
                     self.create_anchor().await?;
@@ -105,7 +98,15 @@ impl Store {
             }
         };
 
-        let error = match witnesses.commit(vec![op], witness).await {
+        // A version can overflow to -1, which in a request means any version. Then the transaction
+        // checks the version after the write.
+        let mut ops = vec![op];
+        if snapshot.stat().is_some_and(|stat| stat.version == Version::ANY) {
+            ops.push(Op::check(path, Version(0)));
+        }
+        let op_count = ops.len();
+
+        let error = match witnesses.commit(ops, witness).await {
             Ok(Committed::Replied(results)) => {
                 let written = stat_of(&results).map(|stat| Snapshot {
                     node: Some((after.to_vec(), stat)),
@@ -118,10 +119,9 @@ impl Store {
             Err(error) => error,
         };
 
-        // Only an error of the write itself, which is the first operation, allows another attempt.
-        let Some(cause) = error.client_error().filter(|error| error.op_index() == Some(0)) else {
-            return Err(error);
-        };
+        // Only an error of the write or its check allows another attempt, not one of the witness.
+        let is_of_write = |error: &&znode::Error| error.op_index().is_some_and(|at| at < op_count);
+        let Some(cause) = error.client_error().filter(is_of_write) else { return Err(error) };
         match cause.kind() {
             ErrorKind::BadVersion => Ok(Attempt::Conflict),
             // The creation has failed, because the parent is missing.
@@ -205,11 +205,11 @@ fn may_be_container(stat: &Stat) -> bool {
     stat.data_length == 0 && stat.version == Version(0) && !matches!(stat.cversion, 0 | 1)
 }
 
-/// Returns the metadata of the node that a transaction has written.
+/// Returns the metadata of the node that the first operation of a transaction has written.
 fn stat_of(results: &[OpResult]) -> Option<Stat> {
-    match results {
-        [OpResult::DataSet(stat)] => Some(*stat),
-        [OpResult::Created(created)] => Some(created.stat),
+    match results.first()? {
+        OpResult::DataSet(stat) => Some(*stat),
+        OpResult::Created(created) => Some(created.stat),
         _ => None,
     }
 }

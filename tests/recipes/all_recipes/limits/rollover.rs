@@ -6,6 +6,7 @@ use std::cell::Cell;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use znode::proto::OpCode;
 use znode::{CreateMode, Outcome, Version};
 use znode_recipes::{AtomicValue, Item, LockErrorKind, Mutex, Queue, RecipeErrorKind, SimpleQueue};
 use znode_testing::{InstanceSpec, TestingServer};
@@ -222,12 +223,25 @@ async fn updates_notice_a_conflict_at_the_version_minus_one() {
 }
 
 #[tokio::test]
-async fn value_is_not_changed_at_the_version_minus_one() {
+async fn value_is_changed_at_the_version_minus_one_and_notices_a_conflict() {
     let dir = tempfile::tempdir().unwrap();
     let server = server_with_overflowed_versions(dir.path()).await;
-    let value = AtomicValue::new(&server.connect().await.unwrap(), "/a");
-    let refused = soon(value.compare_and_set("old /a", "new")).await.unwrap_err();
-    assert_eq!(refused.kind(), RecipeErrorKind::Exhausted);
+    let client = server.connect().await.unwrap();
+
+    let uncontended = AtomicValue::new(&client, "/a");
+    assert!(soon(uncontended.compare_and_set("old /a", "new")).await.unwrap());
+    assert_eq!(soon(client.get_data("/a")).await.unwrap().0, "new");
+
+    // The handle's first transaction only creates its witness. The other write precedes the second.
+    let (wired, wire) = connect_wired(&server).await;
+    let contended = AtomicValue::new(&wired, "/b");
+    let appending = contended.update(|data| Some([data, b", ours"].concat()));
+    let interfering = wire.before(OpCode::Multi, 2, async || {
+        client.set_data("/b", "theirs", Version::ANY).await.unwrap();
+    });
+    let (appended, ()) = tokio::join!(soon(appending), interfering);
+    appended.unwrap();
+    assert_eq!(soon(client.get_data("/b")).await.unwrap().0, "theirs, ours");
     server.stop().await;
 }
 
