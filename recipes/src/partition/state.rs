@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use znode::__private::add_listener;
 use znode::event_queue::{EventSender, Keep, event_queue};
 
 use super::assignment::{Division, Members};
@@ -206,7 +207,7 @@ impl SharedState {
                 if let Some(error) = interrupted.clone() {
                     sender.send(ShareEvent::Interrupted { error });
                 }
-                state.listeners.push(sender);
+                add_listener(&mut state.listeners, sender, EventSender::is_closed);
             }
         }
         ShareEvents(receiver)
@@ -359,5 +360,23 @@ impl SharedState {
             state.withdraw_recalled()
         });
         drop(withdrawn);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dropped_streams_of_events_do_not_pile_up() {
+        let state = SharedState::new(BTreeSet::new());
+        let _kept = state.events();
+        for _ in 0..1_000 {
+            drop(state.events());
+        }
+
+        let listeners = &state.0.lock().listeners;
+        assert!(listeners.len() < 10, "{} listeners", listeners.len());
+        assert_eq!(listeners.iter().filter(|listener| !listener.is_closed()).count(), 1);
     }
 }
