@@ -4,6 +4,8 @@ use std::pin::pin;
 use std::sync::{Once, OnceLock};
 use std::time::Duration;
 
+use futures::FutureExt;
+
 use super::coordinator_node::CoordinatorNode;
 use super::decision::{AbortReason, Decision, TransactionRole};
 use super::participant_io::ParticipantIo;
@@ -96,7 +98,7 @@ impl Proposal {
             return Ok(self.finish(decision.clone()).await);
         }
 
-        let waiting = pin!(self.io.wait_for_decision(timeout));
+        let waiting = pin!(self.io.wait_for_decision(timeout).map(|result| self.or_stored(result)));
         let decision = RecipeSpan::begin("outcome", self.io.path()).run(waiting).await?;
         Ok(self.finish(decision).await)
     }
@@ -124,13 +126,23 @@ impl Proposal {
             return Ok(self.finish(decision.clone()).await);
         }
 
+        let decision = self.or_stored(self.withdraw().await)?;
+        Ok(self.finish(decision).await)
+    }
+
+    async fn withdraw(&self) -> Result<Decision, RecipeError> {
         let known = self.io.execute(Intent::Withdraw).await?;
         // A withdrawal always writes a decision, whatever the votes are.
-        let decision = known.decision.unwrap_or(Decision::Aborted {
+        Ok(known.decision.unwrap_or(Decision::Aborted {
             by: TransactionRole::Coordinator,
             reason: AbortReason::Withdrawn,
-        });
-        Ok(self.finish(decision).await)
+        }))
+    }
+
+    /// Replaces an error with the decision that a concurrent call has stored in this value. That
+    /// call deletes the coordinator's node, so the other calls can fail with `Lost`.
+    fn or_stored(&self, result: Result<Decision, RecipeError>) -> Result<Decision, RecipeError> {
+        result.or_else(|error| self.decision.get().cloned().ok_or(error))
     }
 
     /// Stores the decision in this value, and deletes the coordinator's node, so that the

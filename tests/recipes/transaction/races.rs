@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use futures::StreamExt;
 use futures::future::join_all;
+use futures::{FutureExt, StreamExt};
 use znode::proto::OpCode;
 use znode::{Acl, Client, ConnectOptions, CreateMode, ErrorKind, Outcome, Perms, State, Version};
 use znode_recipes::{Decision, RecipeError, RecipeErrorKind, TwoPhaseCommit, Vote};
@@ -12,6 +12,7 @@ use znode_testing::TestingServer;
 use znode_tests::support::{Capture, Task, connect_wired, spawn};
 
 use crate::fixture::{Fixture, Wire, is_pending, reach, soon};
+use crate::race::{Race, until_idle};
 use crate::transaction::{
     BOTH, PATH, apply, ballot, by, finish, next, nothing_left, orders, propose,
     propose_without_retention, vote,
@@ -85,6 +86,36 @@ async fn transaction_is_decided_if_two_votes_are_cast_simultaneously() {
     }
     assert_eq!(soon(proposal.outcome()).await.unwrap(), committed);
     nothing_left(&fixture, &other).await;
+}
+
+/// The faster call deletes the coordinator's node, and the participants then delete the transaction.
+#[tokio::test(start_paused = true)]
+async fn call_that_another_one_overtakes_returns_the_decision_of_its_proposal() {
+    for is_abort_slow in [false, true] {
+        let race = Race::start().await;
+        let proposal = propose(&race.client, "4711").await;
+
+        let (capture, _guard) = Capture::start();
+        let mut slow =
+            if is_abort_slow { proposal.abort().boxed() } else { proposal.outcome().boxed() };
+        assert!(is_pending(&mut slow));
+        until_idle().await;
+
+        let mut votes = Vec::new();
+        for participant in BOTH {
+            votes.push(vote(&race.other, participant, Vote::Yes).await);
+        }
+        let decision = soon(proposal.outcome()).await.unwrap();
+        for voted in votes {
+            assert_eq!(apply(&voted).await, decision);
+        }
+
+        assert_eq!(soon(slow).await.unwrap(), decision);
+        let mut spans = capture.spans();
+        spans.retain(|span| span.name == "outcome");
+        assert!(!spans.is_empty());
+        assert!(spans.iter().all(|span| !span.fields.contains_key("error")), "{spans:?}");
+    }
 }
 
 #[tokio::test]
