@@ -351,6 +351,45 @@ async fn a_double_barrier_does_not_count_members_that_have_given_up() {
     nothing_left(&fixture, &other).await;
 }
 
+/// Drops a call of `enter` while its create request is in flight.
+async fn abandon_entry(race: &Race) -> DoubleBarrier {
+    race.other.ensure_path(DOUBLE, Parents::Persistent).await.unwrap();
+    let barrier = double(&race.client, 2);
+    assert!(barrier.enter().now_or_never().is_none());
+    barrier
+}
+
+#[tokio::test(start_paused = true)]
+async fn next_request_does_not_find_the_member_of_a_dropped_enter() {
+    let race = Race::start().await;
+    let barrier = abandon_entry(&race).await;
+    assert_eq!(barrier.members().await.unwrap(), 0);
+    assert_eq!(race.wire.count(OpCode::Create2), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn member_does_not_pass_with_the_node_of_its_dropped_enter() {
+    let race = Race::start().await;
+    // This delays a search for the abandoned node, as a busy thread would.
+    race.wire.throttle_next(OpCode::Sync, 3);
+    let barrier = abandon_entry(&race).await;
+    assert_waits(&mut Box::pin(barrier.enter())).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn dropped_enter_leaves_no_member_if_its_deletion_or_the_reply_is_lost() {
+    for cut in CUTS {
+        let race = Race::start().await;
+        cut(&race.wire, OpCode::Delete);
+        let barrier = abandon_entry(&race).await;
+        soon(race.wire.until_cut()).await;
+
+        tokio::time::sleep(Duration::from_secs(5)).await; // virtual: the clock is paused
+        assert_eq!(race.wire.count(OpCode::Create2), 1);
+        assert_eq!(barrier.members().await.unwrap(), 0);
+    }
+}
+
 /// An earlier round has left the node, because all its members lost their sessions.
 #[tokio::test]
 async fn an_old_ready_node_does_not_open_a_double_barrier() {

@@ -7,9 +7,9 @@ use tokio::time::sleep;
 use znode::CreateMode;
 use znode::proto::OpCode;
 use znode_recipes::{DoubleBarrier, PersistentNode, Queue};
-use znode_tests::support::spawn;
+use znode_tests::support::{Capture, spawn};
 
-use crate::fixture::soon;
+use crate::fixture::{is_pending, soon};
 use crate::race::Race;
 
 const NODE: &str = "/node";
@@ -46,6 +46,41 @@ async fn member_of_a_barrier_uses_the_node_of_its_own_late_request() {
     let (inside, ()) = tokio::join!(soon(barrier.enter()), late_create);
     let _inside = inside.unwrap();
     assert_eq!(barrier.members().await.unwrap(), 1);
+}
+
+/// The deletion of a call that is dropped during the silence loses its reply. That of a call that
+/// is dropped afterwards finds no node.
+#[tokio::test(start_paused = true)]
+async fn member_that_a_late_request_creates_after_a_dropped_enter_is_deleted() {
+    for is_dropped_during_silence in [true, false] {
+        let race = Race::start().await;
+        race.other.create("/barrier", "", CreateMode::Persistent).await.unwrap();
+        let barrier = DoubleBarrier::new(&race.client, "/barrier", 2).unwrap();
+
+        let (capture, _guard) = Capture::start();
+        let mut entering = Some(Box::pin(barrier.enter()));
+        assert!(is_pending(entering.as_mut().unwrap()));
+        let create = capture.spans().into_iter().find(|span| span.name == "create").unwrap();
+
+        let silence = race.wire.before(OpCode::Create2, 1, async || {
+            if is_dropped_during_silence {
+                entering = None;
+            }
+            race.wire.until_attempts(2).await;
+            race.wire.refuse();
+            race.wire.cut();
+        });
+        silence.await;
+        drop(entering);
+        race.wire.admit();
+        race.wire.until(OpCode::Exists, 1).await;
+
+        // This request stands in for the late one.
+        let member = &create.fields["path"];
+        race.client.create(member, "", CreateMode::Ephemeral).await.unwrap();
+        let (_, _, deletion) = race.other.get_data_watched(member).await.unwrap();
+        soon(deletion).await.unwrap();
+    }
 }
 
 #[tokio::test(start_paused = true)]

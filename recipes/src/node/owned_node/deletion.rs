@@ -101,8 +101,24 @@ impl OwnedNode {
             }
             _ => None,
         };
+        // If the create request is still in flight, the caller's next requests must not find its
+        // node either. So one deletion is queued here, too.
+        let early_delete = match (&self.sharing, state) {
+            (PathSharing::Unique, State::Unknown(_)) if cleanup.is_none() => {
+                Some(client.delete(&path, Version::ANY))
+            }
+            _ => None,
+        };
 
         Some(async move {
+            // Only a success proves that the create request was executed. After any other result,
+            // that request may still be executed late, and the sweeper may have to expect it.
+            if let Some(delete) = early_delete
+                && delete.await.is_ok()
+            {
+                return Ok(true);
+            }
+
             let deleted = match direct_delete {
                 Some(delete) => match delete.await {
                     Ok(()) => Ok(true),
