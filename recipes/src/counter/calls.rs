@@ -89,10 +89,10 @@ pub(super) struct Call {
 pub(super) enum Response {
     Done(CallResult),
     /// The caller has to make a proposal for `data`. It stays the first call if it sends the
-    /// proposal to `front` in time.
+    /// proposal to `front` in time. Without `front`, the proposal goes behind the other calls.
     NeedsProposal {
         data: Option<Vec<u8>>,
-        front: oneshot::Sender<Box<Call>>,
+        front: Option<oneshot::Sender<Box<Call>>>,
         asked_at: Instant,
     },
 }
@@ -179,11 +179,15 @@ impl Call {
         let _ = self.caller.send(response);
     }
 
-    /// Asks the caller for a proposal, and returns the receiver of the call that has it.
-    fn ask(self, data: Option<&[u8]>, asked_at: Instant) -> oneshot::Receiver<Box<Self>> {
-        let (front, proposed) = oneshot::channel();
+    /// Asks the caller for a proposal. The receiver of `front` must not be dropped unread: a caller
+    /// on another thread may already have sent its call there.
+    fn ask(
+        self,
+        data: Option<&[u8]>,
+        front: Option<oneshot::Sender<Box<Self>>>,
+        asked_at: Instant,
+    ) {
         self.respond(Response::NeedsProposal { data: data.map(<[u8]>::to_vec), front, asked_at });
-        proposed
     }
 }
 
@@ -285,7 +289,8 @@ impl Calls {
         runtime: &Runtime,
     ) -> Option<Box<Call>> {
         let first = self.waiting.pop_front()?;
-        let mut proposed = first.ask(data, runtime.now());
+        let (front, mut proposed) = oneshot::channel();
+        first.ask(data, Some(front), runtime.now());
         tokio::select! {
             biased;
             call = &mut proposed => {
@@ -304,8 +309,7 @@ impl Calls {
         for call in mem::take(&mut self.waiting) {
             if to_skip > 0 && call.change().is_some_and(|change| change.decide(data).is_none()) {
                 to_skip -= 1;
-                // Without the receiver, this proposal goes behind the other calls, too.
-                drop(call.ask(data, runtime.now()));
+                call.ask(data, None, runtime.now());
             } else {
                 self.waiting.push_back(call);
             }

@@ -144,7 +144,7 @@ impl Cell {
 
                     let proposal = Proposal { before: data, decision, poll_delay };
                     change = Arc::new(Change::Borrowed(Some(proposal)));
-                    to_front = Some(front);
+                    to_front = front;
                 }
             }
         }
