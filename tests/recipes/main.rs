@@ -20,6 +20,7 @@ mod late_creates;
 mod leader;
 mod lock;
 mod member;
+mod other_threads;
 mod partition;
 mod queue;
 mod transaction;

@@ -69,6 +69,13 @@ pub(crate) struct WitnessId(u64);
 #[must_use = "dropping it allows the deletion of the witness"]
 pub(crate) struct KeptWitness<'a>(&'a Shared);
 
+/// A caller's wait for the result of its transaction. Dropping it cancels the transaction, unless
+/// that is already sent.
+struct PendingResult<'a> {
+    shared: &'a Shared,
+    receiver: oneshot::Receiver<Result<Committed, RecipeError>>,
+}
+
 /// The result of a transaction with a witness.
 #[derive(Debug)]
 pub(crate) enum Committed {
@@ -111,7 +118,7 @@ impl Witnesses {
     ///
     /// # Cancel safety
     /// If the future is dropped, a transaction that is already queued is executed completely or not
-    /// at all.
+    /// at all. It is sent before the caller's next request, or never.
     pub(crate) async fn commit(
         &self,
         ops: Vec<Op>,
@@ -222,6 +229,17 @@ impl Drop for KeptWitness<'_> {
     }
 }
 
+impl Drop for PendingResult<'_> {
+    fn drop(&mut self) {
+        // Another thread may be about to send the transaction, and holds the mutex meanwhile. So
+        // the transaction is sent before the caller's next request, or never.
+        if !self.receiver.is_terminated() {
+            let _sender = self.shared.sender();
+            self.receiver.close();
+        }
+    }
+}
+
 impl Shared {
     fn sender(&self) -> MutexGuard<'_, Sender> {
         self.sender.lock().unwrap_or_else(PoisonError::into_inner)
@@ -247,8 +265,9 @@ impl Shared {
         &self,
         receiver: oneshot::Receiver<Result<Committed, RecipeError>>,
     ) -> Result<Committed, RecipeError> {
+        let mut pending = PendingResult { shared: self, receiver };
         // A transaction is dropped without a result only if the task ends while it is in flight.
-        receiver.await.unwrap_or_else(|_| Err(self.runtime_ended(Outcome::Unknown)))
+        (&mut pending.receiver).await.unwrap_or_else(|_| Err(self.runtime_ended(Outcome::Unknown)))
     }
 
     fn runtime_ended(&self, outcome: Outcome) -> RecipeError {
