@@ -3,6 +3,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test and names its line")]
 
+mod barriers;
+mod candidate;
 #[cfg(unix)]
 mod checklist;
 mod cluster;
@@ -27,6 +29,7 @@ mod naive_lock;
 mod ordered_worker;
 mod orders;
 mod pages;
+mod partition;
 mod paused;
 mod proxy;
 mod real_database;

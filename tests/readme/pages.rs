@@ -226,8 +226,13 @@ fn explored_fence_is_that_of_the_tutorial() {
 
 /// rustdoc only compiles these blocks. Their copies run under faults.
 #[test]
-fn deposit_and_worker_under_faults_are_those_of_the_topics() {
-    for (topic, test) in [("transactions", "retried_deposit"), ("queues", "ordered_worker")] {
+fn functions_under_faults_are_those_of_the_pages() {
+    for (topic, test) in [
+        ("transactions", "retried_deposit"),
+        ("queues", "ordered_worker"),
+        ("recipes", "candidate"),
+        ("recipes", "barriers"),
+    ] {
         let code = code_under_test(test);
         assert!(page(&format!("docs/{topic}.md")).text.contains(&code), "{topic} lacks:\n{code}");
     }
