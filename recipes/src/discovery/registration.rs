@@ -12,6 +12,10 @@ use crate::support::debug::debug_fields;
 /// background. An instance of another type stays registered. But if another client then deletes the
 /// node of the instance, the node is not created again.
 ///
+/// Dropping does not wait, which matters if you
+/// [register the same id again](crate::PersistentNode#using-a-path-again). To change an instance,
+/// call [`update`](Self::update).
+///
 /// Requires the `discovery` feature.
 ///
 /// ```no_run

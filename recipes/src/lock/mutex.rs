@@ -380,10 +380,10 @@ impl Mutex {
         queue.contenders(|_, path| path).await
     }
 
-    /// Asks the holder to release the lock, by writing `__REVOKE__` into the holder's node. Returns
-    /// `false` if the lock is not held. The holder decides whether to comply. A holder that uses
-    /// this crate is notified if it awaits [`Guard::revoked`]. A holder that uses Curator is
-    /// notified if it has made the lock revocable.
+    /// Asks the holder to release the lock, by writing `__REVOKE__` into the holder's node, which
+    /// replaces the name that `znode holders` shows. Returns `false` if the lock is not held. The
+    /// holder decides whether to comply. A holder that uses this crate is notified if it awaits
+    /// [`Guard::revoked`]. A holder that uses Curator is notified if it has made the lock revocable.
     ///
     /// # Errors
     /// As [`lock`](Self::lock).

@@ -67,7 +67,8 @@ pub struct Group {
 }
 
 /// A membership in a [`Group`]. When this value is dropped, the member leaves the group in the
-/// background.
+/// background. Before you [join with the same id again](PersistentNode#using-a-path-again), await
+/// [`leave`](Self::leave).
 ///
 /// ```no_run
 /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::RecipeError> {

@@ -47,6 +47,18 @@ use crate::support::sessions::Sessions;
 /// This recipe is compatible with Curator's `PersistentNode`. If the reply to a request is lost,
 /// the task first finds out whether the node exists, so it does not create the node twice. While
 /// the node exists, the task needs only one watch, and sends no requests, even after a reconnect.
+///
+/// # Using a path again
+/// Dropping a handle does not wait for its last requests, or for the deletion of its node. Neither
+/// does cancelling a call that creates or consumes a handle, such as `join`, `register` or `leave`.
+/// Suppose that a new handle uses the same path at once. On several threads, the old handle then
+/// often deletes the new node, which the new handle creates again. Rarely, the old handle's last
+/// request overwrites or deletes the new node for good.
+///
+/// So to change the data, keep the handle and call [`set`](Self::set). Before you use the path of
+/// an ephemeral node again, await [`remove`](Self::remove), a member's
+/// [`leave`](crate::Membership::leave), or a registration's `unregister`. Do not call `remove` on
+/// other nodes for this purpose, because it deletes their data.
 #[must_use = "dropping it deletes an ephemeral node"]
 #[doc(alias = "PersistentEphemeralNode")]
 pub struct PersistentNode {

@@ -30,7 +30,8 @@ use crate::support::sessions::Sessions;
 /// ```
 ///
 /// Dropping this handle ends the task. The TTL counts from the task's last write, so the node can
-/// expire as early as half its TTL after the drop.
+/// expire as early as half its TTL after the drop. Dropping does not wait for the task's last
+/// request, which matters if you [use the path again](PersistentNode#using-a-path-again) at once.
 ///
 /// Servers must support nodes with a TTL: Apache ZooKeeper does so since 3.5.3, with
 /// `extendedTypesEnabled=true`.
