@@ -1,5 +1,5 @@
-//! Schedules that only several threads produce. Each test forces one: it acts inside a waker or a
-//! call of the log, as another thread could meanwhile.
+//! Schedules that only several threads or another executor produce. Each test forces one, by acting
+//! inside a waker or a call of the log.
 
 use std::sync::{Arc, Mutex, mpsc};
 use std::task::{self, Wake, Waker};
@@ -7,7 +7,8 @@ use std::thread;
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join};
+use tokio::runtime::Builder;
 use tokio::time::sleep;
 use tracing::span::{Attributes, Id};
 use tracing::subscriber::{DefaultGuard, set_default};
@@ -16,6 +17,7 @@ use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use znode_recipes::{Counter, Queue};
 use znode_tests::support::Capture;
 
+use crate::any_thread::on_plain_thread;
 use crate::fixture::{is_pending, soon};
 use crate::race::{Race, until_idle};
 
@@ -25,6 +27,17 @@ struct EagerCall<T>(Mutex<Option<BoxFuture<'static, T>>>);
 impl<T> Wake for EagerCall<T> {
     fn wake(self: Arc<Self>) {
         assert!(is_pending(self.0.lock().unwrap().as_mut().unwrap()));
+    }
+}
+
+/// A task whose executor has stopped, and drops it when it is woken.
+struct StoppedTask(Mutex<Option<BoxFuture<'static, ()>>>);
+
+impl Wake for StoppedTask {
+    fn wake(self: Arc<Self>) {
+        // The drop can wake this task again.
+        let future = self.0.lock().unwrap().take();
+        drop(future);
     }
 }
 
@@ -94,4 +107,43 @@ async fn put_that_is_dropped_while_it_is_being_sent_precedes_the_next_request() 
 
     let next_request = started.try_recv().unwrap().join().unwrap();
     assert_eq!(soon(next_request).await.unwrap().len(), 2);
+}
+
+/// Starts two puts in one task that is dropped inside its first wake-up.
+fn put_in_stopped_task(queue: &Queue) -> Arc<StoppedTask> {
+    let queue = queue.clone();
+    let mut puts = async move { drop(join(queue.put("a"), queue.put("b")).await) }.boxed();
+
+    let task = Arc::new(StoppedTask(Mutex::new(None)));
+    let waker = Waker::from(Arc::clone(&task));
+    assert!(puts.poll_unpin(&mut task::Context::from_waker(&waker)).is_pending());
+    *task.0.lock().unwrap() = Some(puts);
+    task
+}
+
+#[test]
+fn puts_can_be_dropped_inside_their_wake_up() {
+    on_plain_thread(|| {
+        let runtime =
+            Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
+        let (_race, in_flight) = runtime.block_on(async {
+            let race = Race::start().await;
+            let queue = Queue::new(&race.client, "/jobs");
+            queue.put("first").await.unwrap();
+
+            // A reply wakes this task.
+            let replied = put_in_stopped_task(&queue);
+            soon(queue.put("last")).await.unwrap();
+            assert!(replied.0.lock().unwrap().is_none());
+
+            race.wire.stall();
+            let in_flight = put_in_stopped_task(&queue);
+            until_idle().await;
+            (race, in_flight)
+        });
+
+        // The end of the runtime wakes this one.
+        drop(runtime);
+        assert!(in_flight.0.lock().unwrap().is_none());
+    });
 }

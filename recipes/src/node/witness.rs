@@ -248,9 +248,14 @@ impl Shared {
     /// Changes the state, and does what the chain then decides.
     fn step<T>(&self, change: impl FnOnce(&mut Sender) -> T) -> T {
         let mut sender = self.sender();
-        let result = change(&mut sender);
-        sender.flush(&self.client, &self.parent);
-        result
+        let output = change(&mut sender);
+        let resolved = sender.flush(&self.client, &self.parent);
+        drop(sender);
+
+        for (transaction, result) in resolved {
+            transaction.resolve(result);
+        }
+        output
     }
 
     /// Makes a [`step`](Self::step) for a caller, and wakes the task.
@@ -266,7 +271,7 @@ impl Shared {
         receiver: oneshot::Receiver<Result<Committed, RecipeError>>,
     ) -> Result<Committed, RecipeError> {
         let mut pending = PendingResult { shared: self, receiver };
-        // A transaction is dropped without a result only if the task ends while it is in flight.
+        // A transaction is dropped without a result only after a panic.
         (&mut pending.receiver).await.unwrap_or_else(|_| Err(self.runtime_ended(Outcome::Unknown)))
     }
 

@@ -28,7 +28,7 @@ const MOMENT: Duration = Duration::from_millis(5);
 const WRITES_MAX: u32 = 100;
 
 /// Runs a test on a new thread, which has no tokio runtime. Fails if the test hangs.
-fn on_plain_thread(test: impl FnOnce() + Send + 'static) {
+pub(crate) fn on_plain_thread(test: impl FnOnce() + Send + 'static) {
     let (running, ended) = mpsc::channel::<()>();
     let thread = thread::spawn(move || {
         let _running = running;

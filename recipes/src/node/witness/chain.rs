@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 use std::mem;
 
 use znode::__private::Proved;
-use znode::{Error, OpResult};
+use znode::{Error, OpResult, Outcome};
 
 use super::verdict::{Cause, Failure, Verdict, classify};
 use super::{Committed, WitnessId};
@@ -186,10 +186,13 @@ impl<T: Call> Chain<T> {
         }
     }
 
-    /// Drops the sent transactions, and returns the others.
-    pub(super) fn abort(&mut self) -> impl Iterator<Item = T> {
-        self.round = Round::new(0);
-        self.waiting.drain(..).map(|entry| entry.call)
+    /// Removes all transactions, and returns each with its outcome.
+    pub(super) fn abort(&mut self) -> Vec<(T, Outcome)> {
+        let Round { sent, failed, .. } = mem::replace(&mut self.round, Round::new(0));
+        let sent = failed.into_iter().map(|(entry, _)| entry).chain(sent);
+        let unknown = sent.map(|entry| (entry.call, Outcome::Unknown));
+        let not_sent = self.waiting.drain(..).map(|entry| (entry.call, Outcome::NotSent));
+        unknown.chain(not_sent).collect()
     }
 
     pub(super) fn poll_output(&mut self) -> Option<Output<T>> {

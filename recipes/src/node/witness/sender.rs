@@ -41,6 +41,9 @@ pub(super) struct Transaction {
     pub(super) caller: oneshot::Sender<Result<Committed, RecipeError>>,
 }
 
+/// A transaction, and the result that its caller has not got yet.
+pub(super) type Resolved = (Transaction, Result<Committed, RecipeError>);
+
 /// The error of an attempt for whose witness the session has no room.
 type Unsent = Ready<Result<Vec<OpResult>, Error>>;
 
@@ -65,10 +68,11 @@ impl Sender {
         }
     }
 
-    /// Does everything that the chain has decided.
-    pub(super) fn flush(&mut self, client: &Client, parent: &str) {
+    /// Does everything that the chain has decided, and returns the transactions that have ended.
+    pub(super) fn flush(&mut self, client: &Client, parent: &str) -> Vec<Resolved> {
+        let mut resolved = Vec::new();
         // An output can end the witness. The next transaction must not use its node.
-        self.execute_outputs(client);
+        self.execute_outputs(client, &mut resolved);
 
         while let Some(attempt) = self.chain.poll_send() {
             let node = self.node.get_or_insert_with(|| Witness::new(client, parent));
@@ -81,13 +85,14 @@ impl Sender {
         }
 
         // `poll_send` resolves the transactions whose required witness is gone.
-        self.execute_outputs(client);
+        self.execute_outputs(client, &mut resolved);
+        resolved
     }
 
-    fn execute_outputs(&mut self, client: &Client) {
+    fn execute_outputs(&mut self, client: &Client, resolved: &mut Vec<Resolved>) {
         while let Some(output) = self.chain.poll_output() {
             match output {
-                Output::Resolve(transaction, result) => transaction.resolve(result),
+                Output::Resolve(transaction, result) => resolved.push((transaction, result)),
                 Output::EndWitness(end) => self.end_witness(client, end),
             }
         }
@@ -134,7 +139,8 @@ fn send(
 }
 
 impl Transaction {
-    /// Returns the result to the caller, if that still waits.
+    /// Returns the result to the caller, if that still waits. The sender's mutex must not be held:
+    /// an executor that has stopped can drop the caller inside the wake-up, which takes that mutex.
     pub(super) fn resolve(self, result: Result<Committed, RecipeError>) {
         // A clone would keep the caller's span open after its operation has returned.
         drop(self.span);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::FutureExt;
 use tracing::{Instrument, Span};
 use znode::__private::MakeParent;
-use znode::{OpResult, Outcome};
+use znode::OpResult;
 
 use super::Shared;
 use super::chain::{Need, WitnessEnd};
@@ -200,10 +200,13 @@ impl Drop for Task {
 
         // The runtime has ended, so no transaction will get its result in another way.
         let mut sender = self.shared.sender();
-        for transaction in sender.chain.abort() {
-            transaction.resolve(Err(self.shared.runtime_ended(Outcome::NotSent)));
-        }
+        let aborted = sender.chain.abort();
         sender.in_flight.clear();
         sender.has_task = false;
+        drop(sender);
+
+        for (transaction, outcome) in aborted {
+            transaction.resolve(Err(self.shared.runtime_ended(outcome)));
+        }
     }
 }
