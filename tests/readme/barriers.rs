@@ -5,7 +5,8 @@ use znode_recipes::{Barrier, DoubleBarrier, RecipeError};
 async fn migrate(client: &znode::Client, is_migrator: bool) -> Result<(), RecipeError> {
     let barrier = Barrier::new(client, "/barriers/migration");
     if is_migrator {
-        barrier.close().await?; // until now, the others pass without waiting
+        // Only one instance may do this, because the first `open` opens the barrier for all.
+        barrier.close().await?; // an instance that arrives earlier does not wait
         println!("migrating");
         barrier.open().await?; // after a crash before this, it stays closed
     }

@@ -179,7 +179,8 @@ impl DoubleBarrier {
     /// - `Client` with the client's own error, such as `NoAuth` or the end of the session.
     ///
     /// # Cancel safety
-    /// If the future is dropped, the member's node is deleted in the background.
+    /// If the future is dropped, the member's node is deleted in the background. If the connection
+    /// breaks or the client's request queue is full just then, a new call can still count that node.
     pub async fn enter(&self) -> Result<Inside, RecipeError> {
         // The other members wait until the last one has counted them. So the work runs in a task,
         // where it continues even if this future is not polled.

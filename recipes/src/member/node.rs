@@ -57,8 +57,9 @@ use crate::support::sessions::Sessions;
 ///
 /// So to change the data, keep the handle and call [`set`](Self::set). Before you use the path of
 /// an ephemeral node again, await [`remove`](Self::remove), a member's
-/// [`leave`](crate::Membership::leave), or a registration's `unregister`. Do not call `remove` on
-/// other nodes for this purpose, because it deletes their data.
+/// [`leave`](crate::Membership::leave), or a registration's `unregister`. Do not cancel these calls,
+/// nor the `join` or `register` before them. If the node is not ephemeral, keep the handle, because
+/// `remove` deletes its data.
 #[must_use = "dropping it deletes an ephemeral node"]
 #[doc(alias = "PersistentEphemeralNode")]
 pub struct PersistentNode {
