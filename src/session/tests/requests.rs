@@ -86,6 +86,49 @@ fn wrong_order_of_replies_closes_the_connection() {
     );
 }
 
+/// Apache's servers send these refusals early if they have `enableEagerACLCheck`.
+#[test]
+fn early_refusals_for_an_acl_are_delivered_in_the_order_of_the_requests() {
+    let mut pair = Pair::connected();
+    for who in ["a", "b", "c"] {
+        pair.submit(OpCode::SetData, who);
+    }
+    pair.reply(2, 0, ErrorCode::NoAuth);
+    pair.reply(3, 0, ErrorCode::InvalidAcl);
+    assert!(pair.log().is_empty());
+
+    pair.reply(1, 1, ErrorCode::Ok);
+    assert_eq!(pair.log(), ["a Ok", "b NoAuth", "c InvalidAcl"]);
+}
+
+#[test]
+fn early_refusal_waits_for_the_replies_to_all_earlier_requests() {
+    let mut pair = Pair::connected();
+    for who in ["a", "b", "c"] {
+        pair.submit(OpCode::SetData, who);
+    }
+    pair.reply(3, 0, ErrorCode::NoAuth);
+    pair.reply(1, 1, ErrorCode::Ok);
+    assert_eq!(pair.log(), ["a Ok"]);
+
+    pair.reply(2, 2, ErrorCode::BadVersion);
+    assert_eq!(pair.log(), ["b BadVersion", "c NoAuth"]);
+}
+
+#[test]
+fn early_refusal_that_no_server_sends_closes_the_connection() {
+    let unknown_xid = (3, ErrorCode::NoAuth);
+    let other_error = (2, ErrorCode::BadVersion);
+    let from_writable_server = (2, ErrorCode::NotReadOnly);
+    for (xid, error) in [unknown_xid, other_error, from_writable_server] {
+        let mut pair = Pair::connected();
+        pair.submit(OpCode::SetData, "a");
+        pair.submit(OpCode::SetData, "b");
+        pair.reply(xid, 0, error);
+        assert_eq!(pair.log()[..2], ["disconnect", "state Suspect"], "{error:?}");
+    }
+}
+
 /// Tests a server that keeps the connection although another server has claimed the session.
 #[test]
 fn client_reconnects_if_its_session_has_moved_to_another_server() {
