@@ -41,6 +41,15 @@ impl Wake for StoppedTask {
     }
 }
 
+/// A task that only its waker keeps alive.
+struct DetachedTask {
+    _future: Mutex<BoxFuture<'static, ()>>,
+}
+
+impl Wake for DetachedTask {
+    fn wake(self: Arc<Self>) {}
+}
+
 /// A log that calls an action when the next request is made, before that request is queued.
 struct BeforeRequest<F>(Mutex<Option<F>>);
 
@@ -145,5 +154,30 @@ fn puts_can_be_dropped_inside_their_wake_up() {
         // The end of the runtime wakes this one.
         drop(runtime);
         assert!(in_flight.0.lock().unwrap().is_none());
+    });
+}
+
+#[test]
+fn put_can_be_dropped_although_its_waker_owns_another_put() {
+    on_plain_thread(|| {
+        let runtime =
+            Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
+        runtime.block_on(async {
+            let race = Race::start().await;
+            let queue = Queue::new(&race.client, "/jobs");
+            queue.put("first").await.unwrap();
+            let [mut inner, mut outer] = [queue.clone(), queue.clone()]
+                .map(|queue| async move { queue.put("dropped").await.unwrap() }.boxed());
+
+            assert!(is_pending(&mut inner));
+            let task = Arc::new(DetachedTask { _future: Mutex::new(inner) });
+            let remains = Arc::downgrade(&task);
+            assert!(outer.poll_unpin(&mut task::Context::from_waker(&task.into())).is_pending());
+            assert_eq!(remains.strong_count(), 1);
+
+            drop(outer);
+            soon(queue.put("last")).await.unwrap();
+            assert_eq!(remains.strong_count(), 0);
+        });
     });
 }
