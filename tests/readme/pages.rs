@@ -285,6 +285,33 @@ fn first_test_command_of_the_readme_runs_the_whole_suite() {
 
 /// In keys that contain a number, the page shows `N`. The keys `ssl.quorum.…` need no explanation
 /// of their own: they are the keys for clients with another prefix.
+/// Returns each type of a source file that has an alias in rustdoc, with that attribute.
+fn aliased_types(code: &str) -> impl Iterator<Item = (&str, &str)> {
+    code.split("\n#[doc(alias").skip(1).filter_map(|rest| {
+        let (aliases, item) = rest.split_once("\npub struct ")?;
+        Some((item.split(|c: char| !c.is_alphanumeric()).next()?, aliases))
+    })
+}
+
+/// A search for another library's lock must not find one that does not exclude it.
+#[test]
+fn aliases_of_locks_and_elections_agree_with_the_guides() {
+    let guides = ["docs/from-curator.md", "docs/from-kazoo.md"].map(page);
+    let guide_rows: Vec<_> = guides.iter().flat_map(|guide| rows(guide, "Recipes")).collect();
+    let mut compared = 0;
+    for file in ["lock", "leader"].iter().flat_map(|it| files(&format!("recipes/src/{it}"), "rs")) {
+        for (ours, aliases) in aliased_types(&file.text) {
+            for alias in aliases.split('"').skip(1).step_by(2) {
+                for row in guide_rows.iter().filter(|row| row[0].contains(&format!("`{alias}`"))) {
+                    assert!(row[1].contains(&format!("`{ours}`")), "{alias} finds {ours}: {row:?}");
+                    compared += 1;
+                }
+            }
+        }
+    }
+    assert!(compared >= 7, "only {compared} aliases are in the guides");
+}
+
 #[test]
 fn the_manual_explains_every_setting_of_a_zoo_cfg() {
     let shown = page("docs/zoo-cfg.md").text;

@@ -67,7 +67,7 @@ use crate::node::sequence::Naming;
 /// A service that continues after its session has expired should use
 /// [`supervised`](Self::supervised).
 #[derive(Debug, Clone)]
-#[doc(alias = "Election", alias = "leader_election")]
+#[doc(alias = "leader_election")]
 pub struct LeaderLatch {
     election: Election,
 }
