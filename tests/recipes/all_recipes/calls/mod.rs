@@ -3,4 +3,5 @@
 
 mod auto_traits;
 mod basics;
+mod order_and_deadlines;
 mod parked;
