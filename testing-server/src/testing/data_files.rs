@@ -195,7 +195,9 @@ impl TestingServer {
         self.set_fault(|faults| &faults.is_full, false);
     }
 
-    /// Simulates a broken disk: no write reaches it. The next sync fails, and the server stops.
+    /// Simulates a broken disk: the next sync fails, and the server stops. Writes do not fail, so
+    /// their data can exist after a restart, and
+    /// [`force_sync(false)`](crate::InstanceSpec::force_sync) hides the fault.
     pub fn break_disk(&self) {
         self.set_fault(|faults| &faults.is_broken, true);
     }

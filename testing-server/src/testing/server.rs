@@ -253,7 +253,7 @@ impl TestingServer {
     ///
     /// # Cancel safety
     /// The stop begins when the future is polled for the first time. Dropping the future after that
-    /// does not cancel the stop.
+    /// does not cancel the stop, but the port is then not reserved.
     pub async fn stop(&self) {
         let _lifecycle = self.lock_lifecycle().await;
         self.stop_locked().await;
@@ -320,7 +320,8 @@ impl TestingServer {
     }
 
     /// Closes every connection at once. Replies that have not arrived yet are lost. Sessions
-    /// continue until they expire, and their clients can resume them.
+    /// continue until they expire, and their clients can resume them. In a cluster, the server's
+    /// links to the other servers break, too, so a leader steps down.
     ///
     /// # Cancel safety
     /// The method takes effect when the future is polled for the first time. Dropping the future

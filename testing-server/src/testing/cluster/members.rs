@@ -59,6 +59,7 @@ impl TestingCluster {
     /// # Cancel safety
     /// If the new server is already running when the future is dropped, this server keeps running.
     /// Then it is not known whether the server will become a member.
+    /// That can happen even after the next change of the members.
     #[doc(alias = "reconfig")]
     pub async fn join(&mut self, role: Role) -> io::Result<u64> {
         self.join_with(role, self.spec.each.clone()).await
@@ -122,6 +123,7 @@ impl TestingCluster {
     ///
     /// # Cancel safety
     /// If the future is dropped, it is not known whether the server will be removed.
+    /// That can happen even after the next change of the members.
     pub async fn remove(&self, id: u64) -> io::Result<()> {
         let sid = to_sid(id);
         // The data of an earlier cluster may have members that this cluster has not started.
@@ -168,6 +170,7 @@ impl TestingCluster {
     ///
     /// # Cancel safety
     /// If the future is dropped, it is not known whether the server will become a member.
+    /// That can happen even after the next change of the members.
     pub async fn rejoin(&self, id: u64, role: Role) -> io::Result<()> {
         let member = super::member(id, role, self.server(id).addresses());
         self.set_member(id, &member, |known| known.role == role).await
@@ -175,6 +178,10 @@ impl TestingCluster {
 
     /// Makes a member a voter or an observer. When this method returns, every running server knows
     /// the new configuration.
+    ///
+    /// An observer cannot become a voter while the new quorum needs its vote, for example if one of
+    /// three voters is dead. The call then times out. Use [`remove`](Self::remove) and
+    /// [`rejoin`](Self::rejoin) instead.
     ///
     /// # Errors
     /// - The server is not a member.
@@ -185,6 +192,7 @@ impl TestingCluster {
     ///
     /// # Cancel safety
     /// If the future is dropped, it is not known whether the role will change.
+    /// That can happen even after the next change of the members.
     pub async fn change_role(&self, id: u64, role: Role) -> io::Result<()> {
         let sid = to_sid(id);
         let Some(member) = self.config().members.remove(&sid) else {

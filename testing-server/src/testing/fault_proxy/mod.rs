@@ -126,7 +126,8 @@ impl FaultProxy {
 
     /// Ends the faults that [`latency`](Self::latency), [`bandwidth`](Self::bandwidth),
     /// [`stall`](Self::stall), [`half_open`](Self::half_open) and [`refuse`](Self::refuse) have
-    /// started. Closed connections stay closed, and lost data stays lost.
+    /// started. Closed connections stay closed, lost data stays lost, and data that is already
+    /// delayed stays delayed.
     #[doc(alias = "repair")]
     pub fn heal(&self) {
         self.rules.send_modify(|rules| {
@@ -154,7 +155,8 @@ impl FaultProxy {
 
     /// Closes the connection instead of delivering the next reply. The server has executed the
     /// request, but the client cannot know that. Connect responses, events and ping replies are
-    /// still delivered.
+    /// still delivered. Requests that a client sends by itself count, too, such as those that
+    /// restore its watches or close its session.
     pub fn lose_next_reply(&self) {
         self.triggers.lose_next_reply();
     }
