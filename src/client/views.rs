@@ -69,6 +69,9 @@ impl Client {
     /// each request. The time begins when the request is queued.
     /// [`Reply::timeout`](crate::Reply::timeout) describes what happens to a request after the
     /// timeout. If an operation consists of several requests, the timeout applies to each of them.
+    ///
+    /// Recipes and a few methods [ignore this
+    /// timeout](crate::manual::transactions#give-a-request-a-timeout), but guarded writes keep it.
     /// Deletions that continue in the background have no timeout, so that no nodes are left behind.
     ///
     /// ```no_run

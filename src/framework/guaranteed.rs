@@ -28,8 +28,8 @@ impl Client {
     ///
     /// The first request is queued when this method is called. While the task runs, it keeps the
     /// session open, as a client handle does; [`close`](Self::close) also ends the task. If a reply
-    /// is lost and the node does not exist any more, this counts as success. If another client has
-    /// recreated the node by then, the new node is deleted, too.
+    /// is lost and the node does not exist any more, this counts as success. If any client has
+    /// recreated the node by then, even this one by a later call, the new node is deleted, too.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {

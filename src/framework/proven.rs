@@ -33,7 +33,7 @@ impl Client {
     /// path at the same moment. If one session makes several calls for one path at the same time,
     /// each of them may conclude that it has created the node. For persistent nodes,
     /// [`create_protected`](Self::create_protected) is more often certain of the outcome, and
-    /// [`multi_proven`](Self::multi_proven) is always certain.
+    /// [`multi_proven`](Self::multi_proven) does not depend on the node's state.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
@@ -128,7 +128,7 @@ impl Client {
     /// The last row also applies if the node was written once during the call and now has the data
     /// of this call, because another client may have written the same data. For example, if two
     /// clients increment a 5 and only one succeeds, both find a 6.
-    /// [`multi_proven`](Self::multi_proven) is always certain.
+    /// [`multi_proven`](Self::multi_proven) can tell these writes apart.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {

@@ -72,10 +72,10 @@ impl Client {
     /// # Errors
     /// As [`multi`](Self::multi). The witness is created by an additional operation after `ops`. If
     /// this operation has failed, [`op_index`](Error::op_index) is equal to the number of `ops`.
-    /// The outcome is `Unknown` in three cases only: the session ends before the outcome is
-    /// certain; the node that makes a late request fail cannot be created; or ten replies were lost
-    /// and the transaction was not executed. In the last case the request may be too large for the
-    /// server, which then closes the connection.
+    /// The outcome is `Unknown` if the session ends or the client's [deadline](Self::with_deadline)
+    /// passes before the outcome is certain; if the node that makes a late request fail cannot be
+    /// created; or if ten replies were lost and the transaction was not executed. In the last case
+    /// the request may be too large for the server, which then closes the connection.
     ///
     /// # Cancel safety
     /// If the future is dropped, a queued transaction is executed completely or not at all; a

@@ -12,7 +12,8 @@ impl Client {
     ///
     /// Apache's leader replies without asking its quorum. So a leader that was replaced, but does
     /// not know that yet, can reply although newer writes exist. The leader of a `znode-testing`
-    /// ensemble asks its quorum first.
+    /// ensemble asks its quorum first. On rare occasions, a client of Apache's healthy leader also
+    /// misses a write that a follower has just confirmed to another client.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {

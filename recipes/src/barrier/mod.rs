@@ -3,7 +3,7 @@
 //! | recipe | purpose | compatible with |
 //! |---|---|---|
 //! | [`Barrier`] | a gate that a client opens | Curator's `DistributedBarrier`, kazoo's |
-//! | [`DoubleBarrier`] | begin and end some work together | Curator's `DistributedDoubleBarrier` |
+//! | [`DoubleBarrier`] | begin and end some work together | Curator 5.9's `DistributedDoubleBarrier` |
 //! | [`CountdownLatch`] | wait until something has happened a number of times | `Counter` |
 //!
 //! A client that has entered a [`DoubleBarrier`] gets an [`Inside`].

@@ -179,9 +179,9 @@ impl AtomicValue {
         Ok(changed.map(|changed| changed.after))
     }
 
-    /// Returns a stream of the value: the current value, and then the new value after each change.
-    /// The stream yields `None` while the node does not exist. The stream takes one watch, and one
-    /// read for each change. It corresponds to Curator's `SharedValue`.
+    /// Returns a stream of the value: the current value, and then new ones. A slow reader gets the
+    /// newest value, and skips others. The stream yields `None` while the node does not exist. It
+    /// takes one watch, and one read for each change. It corresponds to Curator's `SharedValue`.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::RecipeError> {

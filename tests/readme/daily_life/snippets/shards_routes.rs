@@ -4,7 +4,8 @@ fn shard_of(key: &str) -> u32 {
 }
 
 async fn routes(zk: &Supervisor) -> Result<Cache, RecipeError> {
-    Cache::supervised_tree(zk, "/shards/locks").start().await
+    // Locks never compress their nodes.
+    Cache::supervised_tree(&zk.without_compression(), "/shards/locks").start().await
 }
 
 /// Returns the address of the instance that holds the key's shard.
