@@ -283,8 +283,6 @@ fn first_test_command_of_the_readme_runs_the_whole_suite() {
     assert_eq!(command.trim_end(), "$ cargo test");
 }
 
-/// In keys that contain a number, the page shows `N`. The keys `ssl.quorum.…` need no explanation
-/// of their own: they are the keys for clients with another prefix.
 /// Returns each type of a source file that has an alias in rustdoc, with that attribute.
 fn aliased_types(code: &str) -> impl Iterator<Item = (&str, &str)> {
     code.split("\n#[doc(alias").skip(1).filter_map(|rest| {
@@ -312,6 +310,8 @@ fn aliases_of_locks_and_elections_agree_with_the_guides() {
     assert!(compared >= 7, "only {compared} aliases are in the guides");
 }
 
+/// In keys that contain a number, the page shows `N`. The keys `ssl.quorum.…` need no explanation
+/// of their own: they are the keys for clients with another prefix.
 #[test]
 fn the_manual_explains_every_setting_of_a_zoo_cfg() {
     let shown = page("docs/zoo-cfg.md").text;
