@@ -300,14 +300,16 @@ fn aliases_of_locks_and_elections_agree_with_the_guides() {
     for file in ["lock", "leader"].iter().flat_map(|it| files(&format!("recipes/src/{it}"), "rs")) {
         for (ours, aliases) in aliased_types(&file.text) {
             for alias in aliases.split('"').skip(1).step_by(2) {
-                for row in guide_rows.iter().filter(|row| row[0].contains(&format!("`{alias}`"))) {
+                // A row begins with a recipe, and can go on with its methods and listeners.
+                let is_recipe = |row: &&Vec<&str>| row[0].starts_with(&format!("`{alias}`"));
+                for row in guide_rows.iter().filter(is_recipe) {
                     assert!(row[1].contains(&format!("`{ours}`")), "{alias} finds {ours}: {row:?}");
                     compared += 1;
                 }
             }
         }
     }
-    assert!(compared >= 7, "only {compared} aliases are in the guides");
+    assert!(compared >= 5, "only {compared} aliases are in the guides");
 }
 
 /// In keys that contain a number, the page shows `N`. The keys `ssl.quorum.…` need no explanation
