@@ -118,15 +118,20 @@ fn early_refusal_waits_for_the_replies_to_all_earlier_requests() {
 /// A follower that is cut off from its leader still refuses writes, but commits none.
 #[test]
 fn early_refusal_does_not_keep_the_client_at_a_silent_server() {
-    let mut pair = Pair::connected();
-    pair.submit(OpCode::SetData, "a");
-    pair.wait(T / 2);
-    pair.submit(OpCode::SetData, "b");
-    pair.reply(2, 0, ErrorCode::NoAuth);
-    assert!(pair.log().is_empty());
+    for arrives_in_parts in [false, true] {
+        let mut pair = Pair::connected();
+        pair.submit(OpCode::SetData, "a");
+        pair.wait(T / 2);
+        pair.submit(OpCode::SetData, "b");
+        if arrives_in_parts {
+            pair.step(Input::Arriving(Xid(2)));
+        }
+        pair.reply(2, 0, ErrorCode::NoAuth);
+        assert!(pair.log().is_empty());
 
-    pair.wait(T * 2 / 3 - T / 2);
-    assert!(pair.log().contains(&"disconnect".to_owned()));
+        pair.wait(T * 2 / 3 - T / 2);
+        assert!(pair.log().contains(&"disconnect".to_owned()), "in parts: {arrives_in_parts}");
+    }
 }
 
 #[test]
