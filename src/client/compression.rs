@@ -68,10 +68,10 @@ mod gzip {
         /// Reading data that is not a gzip stream, or is larger than 64 MiB when decompressed,
         /// fails with `InvalidData`.
         ///
-        /// Of the recipes, these use the compression: the queues for their items and `ack_with`,
-        /// `AtomicValue`, `PersistentNode`, `TtlNode`, a `Group` without kazoo's layout, `Cache`,
-        /// guarded writes, and the checkpoints of `HotStandby` and `ColdStandby`. The others never
-        /// compress their nodes, so read those through
+        /// Of the recipes, these use the compression: the queues, for their items and the writes
+        /// of `ack_with`; `AtomicValue`, `PersistentNode`, `TtlNode` and `Cache`; a `Group` without
+        /// kazoo's layout; guarded writes; and the checkpoints of `HotStandby` and `ColdStandby`.
+        /// The others never compress their nodes, so read those through
         /// [`without_compression`](Self::without_compression).
         ///
         /// ```no_run
