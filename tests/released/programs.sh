@@ -12,7 +12,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
-readonly REVISIONS=(19e53ab 0d719cc9 53683d97 0a5a0450 bd513e01 10b30d1b 9be6f913 9d23ec4e 12d8f5fe e504f394 cf19380b 498c256a 1d792261 af1d7054)
+readonly REVISIONS=(19e53ab 0d719cc9 53683d97 0a5a0450 bd513e01 10b30d1b 9be6f913 9d23ec4e 12d8f5fe e504f394 cf19380b 498c256a 1d792261 af1d7054 a7ed5f22)
 readonly ROOT=$PWD
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$ROOT/target}
 
@@ -58,6 +58,7 @@ since-cf19380b = ["since-e504f394"]
 since-498c256a = ["since-cf19380b"]
 since-1d792261 = ["since-498c256a"]
 since-af1d7054 = ["since-1d792261"]
+since-a7ed5f22 = ["since-af1d7054"]
 
 [dependencies]
 tokio = { version = "1", features = ["full"] }
