@@ -281,6 +281,30 @@ async fn a_quota_cannot_be_set_on_the_nodes_in_which_quotas_are_stored() {
     assert_eq!(soon(client.quota("/zookeeper/quota")).await.unwrap(), None);
 }
 
+/// Servers would take the node that holds such a quota for the limits of the root.
+#[tokio::test]
+async fn a_quota_cannot_be_set_at_or_below_a_top_level_node_named_zookeeper_limits() {
+    let fixture = Fixture::start().await;
+    let whole = soon(Client::connect(fixture.address())).await.unwrap();
+    let inside = format!("{}/zookeeper_limits", fixture.address());
+    let inside = soon(Client::connect(&inside)).await.unwrap();
+    let quota = Quota { count: Some(10), ..Quota::default() };
+    for (client, path) in
+        [(&whole, "/zookeeper_limits"), (&whole, "/zookeeper_limits/a"), (&inside, "/")]
+    {
+        let error = soon(client.set_quota(path, &quota)).await.unwrap_err();
+        assert_eq!((error.kind(), error.path()), (ErrorKind::BadArguments, Some(path)));
+        assert_eq!(error.outcome(), Outcome::NotSent);
+        assert!(error.to_string().contains("cannot have a quota"), "{error}");
+    }
+
+    // The fixture's client has a chroot, so its node of that name is deeper.
+    let client = fixture.connect().await;
+    soon(client.create("/zookeeper_limits", "", CreateMode::Persistent)).await.unwrap();
+    soon(client.set_quota("/zookeeper_limits", &quota)).await.unwrap();
+    soon(client.delete_quota("/zookeeper_limits")).await.unwrap();
+}
+
 #[tokio::test]
 async fn quota_operations_can_be_dropped_at_every_await() {
     let fixture = Fixture::start().await;

@@ -9,8 +9,8 @@ use crate::output::Output;
 /// The commands of `znode quota`.
 #[derive(Debug, clap::Subcommand)]
 #[command(after_help = "\
-Servers log writes beyond a limit. They refuse writes beyond a hard limit if they are configured
-with enforceQuota.
+Servers with enforceQuota=true log writes beyond a soft limit, and refuse writes beyond a hard one.
+Without that setting, they do neither. Servers before ZooKeeper 3.7 always log, and never refuse.
 
 Examples:
   znode quota set /tenants/a --nodes 1000 --hard-bytes 1048576
