@@ -22,6 +22,7 @@
 //! | `hosts`, `supervised` | which server the client uses, and one handle across sessions |
 //! | `started` | a supervisor that starts before its server; only on our server |
 //! | `supervised_refusals` | refused registrations; parents and servers that have changed |
+//! | `supervised_resumed` | nodes that a supervisor finds in a resumed session |
 //! | `missing_operations` | servers that do not know an operation |
 //! | `older_replies` | replies that only Apache's servers send, most of them before 3.9 |
 //! | `paths`, `tree` | whole paths and subtrees, quotas |
@@ -90,6 +91,7 @@ mod started;
 mod stats;
 mod supervised;
 mod supervised_refusals;
+mod supervised_resumed;
 mod sweeper;
 mod tapped;
 mod transact;

@@ -1,0 +1,134 @@
+//! What a supervisor does with the nodes that it finds in a resumed session.
+
+use znode::proto::OpCode;
+use znode::{Acl, Client, ConnectOptions, CreateMode, Supervisor, SupervisorEvent, Version};
+use znode_tests::support::{Capture, Wire};
+
+use crate::fixture::{Fixture, soon};
+use crate::supervised::{created, until};
+
+const NODE: &str = "/host";
+
+/// Returns a supervisor that has resumed a session, in which the node has the data `old`.
+async fn inherit(fixture: &Fixture, acl: Acl) -> (Supervisor, Wire) {
+    let earlier = fixture.connect().await;
+    soon(earlier.create_with_acl(NODE, "old", CreateMode::Ephemeral, &[acl])).await.unwrap();
+    resume(fixture, &earlier).await
+}
+
+async fn resume(fixture: &Fixture, earlier: &Client) -> (Supervisor, Wire) {
+    let ticket = soon(earlier.detach()).await.unwrap();
+    let wire = Wire::tcp();
+    let options = ConnectOptions::new().connector(wire.clone()).resume(ticket);
+    let supervisor = soon(Supervisor::connect(options, &fixture.connect_string())).await.unwrap();
+    (supervisor, wire)
+}
+
+async fn assert_node(client: &Client, data: &str, version: i32) {
+    let (stored, stat) = soon(client.get_data(NODE)).await.unwrap();
+    assert_eq!((&stored[..], stat.version), (data.as_bytes(), Version(version)));
+}
+
+#[tokio::test]
+async fn inherited_node_is_written_only_if_its_data_differs() {
+    for (data, version) in [("old", 0), ("new", 1)] {
+        let fixture = Fixture::start().await;
+        let (supervisor, _) = inherit(&fixture, Acl::open()).await;
+        let mut events = supervisor.events();
+        let _node = supervisor.ephemeral(NODE, data).unwrap();
+        until(&mut events, created).await;
+        assert_node(&supervisor.client(), data, version).await;
+    }
+}
+
+#[tokio::test]
+async fn later_write_to_an_inherited_node_stays() {
+    let fixture = Fixture::start().await;
+    let (supervisor, _) = inherit(&fixture, Acl::open()).await;
+    let mut events = supervisor.events();
+    let _node = supervisor.ephemeral(NODE, "new").unwrap();
+    until(&mut events, created).await;
+
+    let other = fixture.connect().await;
+    soon(other.set_data(NODE, "edited", Version::ANY)).await.unwrap();
+    until(&mut events, created).await;
+    assert_node(&other, "edited", 2).await;
+}
+
+#[tokio::test]
+async fn inherited_node_is_written_once_through_a_lost_connection() {
+    for cut in [Wire::cut_before_arrival, Wire::cut_before_reply] {
+        let fixture = Fixture::start().await;
+        let (supervisor, wire) = inherit(&fixture, Acl::open()).await;
+        let mut events = supervisor.events();
+        cut(&wire, OpCode::SetData);
+        let _node = supervisor.ephemeral(NODE, "new").unwrap();
+        until(&mut events, created).await;
+        assert_node(&supervisor.client(), "new", 1).await;
+    }
+}
+
+#[tokio::test]
+async fn write_between_the_comparison_and_the_update_of_an_inherited_node_stays() {
+    let fixture = Fixture::start().await;
+    let (supervisor, wire) = inherit(&fixture, Acl::open()).await;
+    let mut events = supervisor.events();
+    let other = fixture.connect().await;
+
+    let edit = async || soon(other.set_data(NODE, "edited", Version::ANY)).await.unwrap();
+    let editing = wire.before(OpCode::SetData, 1, edit);
+    let _node = supervisor.ephemeral(NODE, "new").unwrap();
+    editing.await;
+    until(&mut events, created).await;
+    assert_node(&other, "edited", 1).await;
+}
+
+#[tokio::test]
+async fn inherited_node_that_cannot_be_written_is_kept_with_a_warning() {
+    let (log, _guard) = Capture::start();
+    let fixture = Fixture::start().await;
+    let (supervisor, _) = inherit(&fixture, Acl::read_only()).await;
+    let mut events = supervisor.events();
+    let _node = supervisor.ephemeral(NODE, "new").unwrap();
+    until(&mut events, created).await;
+    assert_node(&supervisor.client(), "old", 0).await;
+    assert!(log.text().contains("may keep its old data"), "{}", log.text());
+}
+
+#[tokio::test]
+async fn inherited_node_in_another_format_gets_the_new_data() {
+    let fixture = Fixture::start().await;
+    let (supervisor, _) = inherit(&fixture, Acl::open()).await;
+    let mut events = supervisor.events();
+    let compressing = supervisor.with_compression();
+    let _node = compressing.ephemeral(NODE, "new").unwrap();
+    until(&mut events, created).await;
+    assert_node(&compressing.client(), "new", 1).await;
+}
+
+#[tokio::test]
+async fn node_of_another_session_is_not_written_by_a_resumed_one() {
+    let fixture = Fixture::start().await;
+    let other = fixture.connect().await;
+    soon(other.create(NODE, "theirs", CreateMode::Ephemeral)).await.unwrap();
+    let (supervisor, _) = resume(&fixture, &fixture.connect().await).await;
+    let mut events = supervisor.events();
+    let _node = supervisor.ephemeral(NODE, "new").unwrap();
+    let taken = |event: &_| matches!(event, SupervisorEvent::EphemeralTaken { .. }).then_some(());
+    until(&mut events, taken).await;
+    assert_node(&other, "theirs", 0).await;
+}
+
+#[tokio::test]
+async fn node_of_a_session_that_was_not_resumed_is_neither_read_nor_written() {
+    let fixture = Fixture::start().await;
+    let wire = Wire::tcp();
+    let options = ConnectOptions::new().connector(wire.clone());
+    let supervisor = soon(Supervisor::connect(options, &fixture.connect_string())).await.unwrap();
+    soon(supervisor.client().create(NODE, "old", CreateMode::Ephemeral)).await.unwrap();
+    let reads = wire.count(OpCode::GetData);
+    let mut events = supervisor.events();
+    let _node = supervisor.ephemeral(NODE, "new").unwrap();
+    until(&mut events, created).await;
+    assert_eq!((wire.count(OpCode::GetData), wire.count(OpCode::SetData)), (reads, 0));
+}
