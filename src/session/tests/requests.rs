@@ -115,6 +115,32 @@ fn early_refusal_waits_for_the_replies_to_all_earlier_requests() {
     assert_eq!(pair.log(), ["b BadVersion", "c NoAuth"]);
 }
 
+#[test]
+fn early_refusals_find_their_requests_where_xids_begin_again() {
+    let xids = [i32::MAX - 2, i32::MAX - 1, i32::MAX, 1, 2, 3];
+    for refused in 1..xids.len() {
+        let limits = Limits { in_flight_max: xids.len(), ..LIMITS };
+        let mut pair = Pair::new(Config { limits, ..config() });
+        pair.shake_hands(7);
+        pair.log();
+        pair.session.pending.start_at(xids[0]);
+        for _ in xids {
+            pair.submit(OpCode::SetData, "a");
+        }
+        for unsent in [i32::MAX - 3, 0, 4, i32::MIN] {
+            assert!(!pair.session.pending.is_behind_oldest(Xid(unsent)), "{unsent}");
+        }
+
+        pair.reply(xids[refused], 0, ErrorCode::NoAuth);
+        for xid in xids.into_iter().filter(|xid| *xid != xids[refused]) {
+            pair.reply(xid, 1, ErrorCode::Ok);
+        }
+        let mut expected = ["a Ok"; 6];
+        expected[refused] = "a NoAuth";
+        assert_eq!(pair.log(), expected);
+    }
+}
+
 /// A follower that is cut off from its leader still refuses writes, but commits none.
 #[test]
 fn early_refusal_does_not_keep_the_client_at_a_silent_server() {
