@@ -58,6 +58,40 @@ async fn changes_of_members_without_a_quorum_time_out() {
     }
 }
 
+/// Returns the voters that are not the leader.
+fn followers(cluster: &TestingCluster, leader: u64) -> Vec<u64> {
+    cluster.voters().into_iter().filter(|id| *id != leader).collect()
+}
+
+/// The new server reaches voters that are in different rounds of an election.
+#[tokio::test(start_paused = true)]
+async fn join_of_a_cluster_that_cannot_elect_times_out() {
+    let spec = ClusterSpec::new(5).wait_limit(Duration::from_secs(3));
+    let mut cluster = TestingCluster::start_with(spec).await.unwrap();
+    let leader = cluster.leader().await;
+    let [a, b, c, d] = followers(&cluster, leader)[..] else { panic!("there are four followers") };
+    cluster.partition(&[leader], &[c, d]);
+    cluster.partition(&[a], &[leader, b, c, d]);
+
+    let error = soon(cluster.join(Role::Participant)).await.unwrap_err();
+    assert_eq!(error.kind(), io::ErrorKind::TimedOut, "{error}");
+}
+
+/// A quorum reaches the observer, but that server cannot lead.
+#[tokio::test(start_paused = true)]
+async fn expiry_that_no_leader_can_commit_panics_at_the_wait_limit() {
+    let spec = ClusterSpec::new(3).observers(1).wait_limit(Duration::from_secs(3));
+    let cluster = TestingCluster::start_with(spec).await.unwrap();
+    let client = soon(cluster.connect()).await.unwrap();
+    let leader = cluster.leader().await;
+    let followers = followers(&cluster, leader);
+    cluster.pause(leader);
+    cluster.partition(&followers[..1], &followers[1..]);
+
+    let message = panic_of(cluster.expire(client.session_id())).await;
+    assert_contains(&message, &["3s for the end of a session", "paused"]);
+}
+
 #[tokio::test(start_paused = true)]
 async fn wait_limit_can_be_set() {
     let cluster = without_quorum(ClusterSpec::new(3).wait_limit(Duration::from_secs(2))).await;

@@ -3,6 +3,7 @@
 use znode::Random;
 
 use super::*;
+use crate::ensemble::quorum::QuorumConfig;
 use crate::ensemble::quorum::text::parse;
 
 const TIMES: ElectionTimes = ElectionTimes {
@@ -547,4 +548,35 @@ fn observer_between_two_separated_voters_stops_sending() {
         ensemble.deliver(&mut Random::new(1));
         assert!(ensemble.leaders.is_empty());
     }
+}
+
+/// Only the joining server knows the proposed configuration in which it votes. It has adopted the
+/// later round of another voter.
+#[test]
+fn voter_and_joining_server_stop_replying_to_each_other() {
+    let (voter, joiner) = (Sid(1), Sid(4));
+    let mut voters = Ensemble::new("1 2 3");
+    voters.look(vote(1, 30, 1));
+
+    let mut joining = Ensemble::new("1 2 3 4");
+    let proposed = QuorumConfig { version: Zxid(1), ..joining.quorums.committed.clone() };
+    joining.quorums = voters.quorums.clone();
+    assert!(joining.quorums.record_proposed(proposed));
+    joining.look(vote(1, 30, 4));
+
+    let reply_to = |ensemble: &mut Ensemble, from, to, ballot| {
+        let mut messages = Vec::new();
+        let server = ensemble.servers.get_mut(&to).unwrap();
+        server.on_notification(ensemble.now, from, &ballot, &ensemble.quorums, &mut messages);
+        messages.into_iter().find(|message| message.to == from).map(|message| message.ballot)
+    };
+    let state = ServerState::Looking;
+    let later = Ballot { vote: vote(1, 31, 2), round: 2, state, has_legacy_format: false };
+    let adopted = reply_to(&mut joining, Sid(2), joiner, later).unwrap();
+
+    let exchange = std::iter::successors(Some(adopted), |ballot| {
+        let reply = reply_to(&mut voters, joiner, voter, *ballot)?;
+        reply_to(&mut joining, voter, joiner, reply)
+    });
+    assert!(exchange.take(10).count() < 10);
 }
