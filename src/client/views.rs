@@ -70,9 +70,17 @@ impl Client {
     /// [`Reply::timeout`](crate::Reply::timeout) describes what happens to a request after the
     /// timeout. If an operation consists of several requests, the timeout applies to each of them.
     ///
-    /// Recipes and a few methods [ignore this
-    /// timeout](crate::manual::transactions#give-a-request-a-timeout), but guarded writes keep it.
-    /// Deletions that continue in the background have no timeout, so that no nodes are left behind.
+    /// The timeout [limits your own
+    /// requests](crate::manual::transactions#give-a-request-a-timeout), including a guarded write
+    /// once it is queued. Recipes ignore it. These are the exceptions:
+    ///
+    /// - It also limits the recipes' `Sequencer::verify`, and `Shift::save` once that is queued.
+    /// - It does not limit [`delete_guaranteed`](Self::delete_guaranteed), [`close`](Self::close),
+    ///   [`detach`](Self::detach), [`watch_data`](Self::watch_data),
+    ///   [`watch_children`](Self::watch_children) or [`until_writable`](Self::until_writable), nor
+    ///   the wait for a watch's event.
+    /// - Deletions that continue in the background have no timeout, so that no nodes are left
+    ///   behind.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {

@@ -94,9 +94,11 @@ impl Client {
     }
 
     /// Calls `op`, and retries it if the connection was lost or too many requests are queued
-    /// ([`Overloaded`](crate::ErrorKind::Overloaded)). Stops when a server has replied or the
-    /// session has ended. Use this method for reads, and for idempotent writes: those that do no
-    /// harm when they are executed twice or late, even after other clients have written in between.
+    /// ([`Overloaded`](crate::ErrorKind::Overloaded)). Stops when a server has replied, the session
+    /// has ended, or an attempt has exceeded its client's [deadline](Self::with_deadline).
+    ///
+    /// Use this method for reads, and for idempotent writes: those that do no harm when they are
+    /// executed twice or late, even after other clients have written in between.
     /// A `set_data` with an expected version is idempotent, unless another client may recreate the
     /// node. One with `Version::ANY` is not, because its second copy can overwrite newer data.
     ///
@@ -111,9 +113,9 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// A server's refusal, or the end of the session. `AnswerTooLarge` if `op` is a read, and
-    /// several connections were lost while its reply arrived. The [`Outcome`](crate::Outcome) is
-    /// `Unknown` if the write of any attempt may have been executed.
+    /// A server's refusal, `Timeout`, or the end of the session. `AnswerTooLarge` if `op` is a
+    /// read, and several connections were lost while its reply arrived. The
+    /// [`Outcome`](crate::Outcome) is `Unknown` if the write of any attempt may have been executed.
     ///
     /// # Cancel safety
     /// The same as that of `op`. At most one call of `op` is running at a time.
@@ -150,9 +152,9 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// A server's refusal, or the end of the session. The [`Outcome`](crate::Outcome) is `Unknown`
-    /// if the write of any attempt may have been executed. That must be the only write of `op`, and
-    /// its last request.
+    /// A server's refusal, `Timeout`, or the end of the session. The [`Outcome`](crate::Outcome) is
+    /// `Unknown` if the write of any attempt may have been executed. That must be the only write of
+    /// `op`, and its last request.
     ///
     /// # Cancel safety
     /// The same as that of `op`. At most one call of `op` is running at a time.

@@ -41,8 +41,8 @@ impl Client {
     }
 
     /// Closes the session: the servers delete its ephemeral nodes and remove its watches.
-    /// Operations that were called before `close` are still executed. Every operation that is
-    /// called after `close` fails with `Closed`, even through another handle to this session.
+    /// Requests that were [queued](crate#order) before `close` are still executed. Every later one
+    /// fails with `Closed`, even through another handle to this session.
     ///
     /// If the session has already ended for this client, there is nothing to close, and this method
     /// returns `Ok`; [`ConnectOptions::replace`] closes such a session if the servers still keep
@@ -91,12 +91,19 @@ impl Client {
 
     /// Stops this client and all other handles to its session, but does not close the session: the
     /// servers keep it until its timeout has passed. Another client can resume it with
-    /// [`ConnectOptions::resume`]. Operations that were called before `detach` are completed first.
+    /// [`ConnectOptions::resume`]. Requests that were [queued](crate#order) before `detach` are
+    /// completed first.
     ///
-    /// The ephemeral nodes of the session remain, including the nodes of locks that this client
-    /// holds or waits for. This client cannot delete them any more after it was detached. So
-    /// release a lock before you call `detach`, unless the client that resumes the session should
-    /// continue to hold this lock.
+    /// The ephemeral nodes of the session remain, and this client cannot delete them any more. If
+    /// the next process needs none of them, call [`close`](Self::close) instead.
+    ///
+    /// **Recipes delete their nodes in the background, and `detach` does not wait for that.** No
+    /// recipe takes over a lock, a claim of an item or a part that it finds in a resumed session.
+    /// Such a node blocks all clients, including the successor, until the session ends. So first
+    /// end all recipes, and drop their handles. Then poll
+    /// [`get_ephemerals("/")`](Self::get_ephemerals) until it shows only the nodes that you want to
+    /// keep, and witnesses, whose names end in `-witness`. Give that wait a timeout, after which
+    /// you close the session.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {

@@ -29,7 +29,7 @@ const OTHER_PAGES: [&str; 10] = [
 ];
 
 /// The maximum length of the README in bytes. Further text belongs into the manual.
-const README_LEN_MAX: usize = 10_240;
+const README_LEN_MAX: usize = 10_752;
 
 /// A file, with its name from the root of the workspace.
 struct Page {

@@ -44,6 +44,9 @@ use crate::support::telemetry::Freshness;
 /// set. When an instance registers again, for example after a restart, its earlier errors are
 /// forgotten.
 ///
+/// Keep one provider for all requests, and clone it for other tasks. A new provider reads the
+/// instances again, and knows none of their errors.
+///
 /// Requires the `discovery` feature.
 #[derive(Clone)]
 #[must_use = "dropping the last handle of a provider stops its updates"]

@@ -10,10 +10,10 @@ use crate::io::transport::Connector;
 
 impl ConnectOptions {
     /// Sets whether the client also connects to a read-only server if it finds no other server. By
-    /// default, it does not. Apache's servers become read-only without a quorum if
-    /// `readonlymode.enabled` is set. They then open new sessions only if `localSessionsEnabled` is
-    /// set, too. Since ZooKeeper 3.7, they refuse an existing global session, which stays `Suspect`
-    /// and expires unless a quorum returns in time.
+    /// default, it does not. Apache's servers become read-only without a quorum if they have the
+    /// Java option `-Dreadonlymode.enabled=true`. They then open new sessions only if
+    /// `localSessionsEnabled` is set, too. Since ZooKeeper 3.7, they refuse an existing global
+    /// session, which stays `Suspect` and expires unless a quorum returns in time.
     #[doc(alias = "canBeReadOnly")]
     pub fn read_only(mut self, allowed: bool) -> Self {
         self.read_only = allowed;

@@ -1,5 +1,5 @@
 //! Which calls queue a request before they are polled, and which calls a client's deadline limits.
-//! `docs/transactions.md` states both rules.
+//! `docs/transactions.md` states both rules, and `Client::with_deadline` has the exceptions.
 
 use std::time::Duration;
 
