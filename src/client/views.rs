@@ -74,9 +74,9 @@ impl Client {
     /// requests](crate::manual::transactions#give-a-request-a-timeout), including a guarded write
     /// once it is queued. Recipes ignore it. These are the exceptions:
     ///
-    /// - It also limits the recipes' `Sequencer::verify`, and `Shift::save` once that is queued.
-    /// - It does not limit [`delete_guaranteed`](Self::delete_guaranteed), [`close`](Self::close),
-    ///   [`detach`](Self::detach), [`watch_data`](Self::watch_data),
+    /// - The timeout limits the recipes' `Sequencer::verify`, and `Shift::save` once it is queued.
+    /// - The timeout does not limit [`delete_guaranteed`](Self::delete_guaranteed),
+    ///   [`close`](Self::close), [`detach`](Self::detach), [`watch_data`](Self::watch_data),
     ///   [`watch_children`](Self::watch_children) or [`until_writable`](Self::until_writable), nor
     ///   the wait for a watch's event.
     /// - Deletions that continue in the background have no timeout, so that no nodes are left

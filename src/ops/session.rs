@@ -99,11 +99,16 @@ impl Client {
     ///
     /// **Recipes delete their nodes in the background, and `detach` does not wait for that.** No
     /// recipe takes over a lock, a claim of an item or a part that it finds in a resumed session.
-    /// Such a node blocks all clients, including the successor, until the session ends. So first
-    /// end all recipes, and drop their handles. Then poll
-    /// [`get_ephemerals("/")`](Self::get_ephemerals) until it shows only the nodes that you want to
-    /// keep, and witnesses, whose names end in `-witness`. Give that wait a timeout, after which
-    /// you close the session.
+    /// So no client, not even the next process, gets that lock, item or part until the session
+    /// ends. Avoid that in three steps:
+    ///
+    /// 1. End the recipes whose nodes must not stay, and drop their handles. Keep the other handles
+    ///    until `detach` has returned.
+    /// 2. Poll [`get_ephemerals("/")`](Self::get_ephemerals) until it shows only the nodes to keep,
+    ///    and witnesses, whose names end in `-witness`. Call it inside
+    ///    [`retry_idempotent`](Self::retry_idempotent), with a client whose chroot contains all
+    ///    recipes. It needs ZooKeeper 3.6.
+    /// 3. Call `detach`. If the wait takes too long, close the session instead.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {

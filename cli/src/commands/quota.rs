@@ -40,10 +40,10 @@ pub(crate) enum Quota {
 #[derive(Debug, Clone, Copy, clap::Args)]
 #[group(required = true, multiple = true)]
 pub(crate) struct Limits {
-    /// The maximum number of nodes, including the node itself
+    /// The maximum number of nodes, including the node itself, as a soft limit
     #[arg(long, value_name = "N")]
     nodes: Option<u64>,
-    /// The maximum number of bytes of data
+    /// The maximum number of bytes of data, as a soft limit
     #[arg(long, value_name = "N")]
     bytes: Option<u64>,
     /// The maximum number of nodes, as a hard limit

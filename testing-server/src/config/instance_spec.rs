@@ -315,8 +315,8 @@ impl InstanceSpec {
         self
     }
 
-    /// Sets whether the server enforces the hard limits of quotas (`enforceQuota`). The default is
-    /// `false`.
+    /// Sets whether the server refuses writes beyond a hard quota, and logs those beyond a soft one
+    /// (`enforceQuota`). The default is `false`.
     pub fn enforce_quota(mut self, enforce: bool) -> Self {
         self.rules.enforce_quota = enforce;
         self
