@@ -1,7 +1,10 @@
 //! What a supervisor does with the nodes that it finds in a resumed session.
 
 use znode::proto::OpCode;
-use znode::{Acl, Client, ConnectOptions, CreateMode, Supervisor, SupervisorEvent, Version};
+use znode::{
+    Acl, Client, ConnectOptions, CreateMode, Quota, Supervisor, SupervisorEvent, Version, Zxid,
+};
+use znode_testing::{InstanceSpec, TestingServer};
 use znode_tests::support::{Capture, Wire};
 
 use crate::fixture::{Fixture, soon};
@@ -22,6 +25,13 @@ async fn resume(fixture: &Fixture, earlier: &Client) -> (Supervisor, Wire) {
     let options = ConnectOptions::new().connector(wire.clone()).resume(ticket);
     let supervisor = soon(Supervisor::connect(options, &fixture.connect_string())).await.unwrap();
     (supervisor, wire)
+}
+
+fn standing(event: &SupervisorEvent) -> Option<Zxid> {
+    match event {
+        SupervisorEvent::EphemeralStands { czxid, .. } => Some(*czxid),
+        _ => None,
+    }
 }
 
 async fn assert_node(client: &Client, data: &str, version: i32) {
@@ -96,6 +106,44 @@ async fn inherited_node_that_cannot_be_written_is_kept_with_a_warning() {
 }
 
 #[tokio::test]
+async fn inherited_node_is_kept_with_a_warning_if_its_new_data_exceeds_a_quota() {
+    let (log, _guard) = Capture::start();
+    let server = TestingServer::start_with(InstanceSpec::new().enforce_quota(true)).await.unwrap();
+    let earlier = soon(server.connect()).await.unwrap();
+    soon(earlier.create(NODE, "old", CreateMode::Ephemeral)).await.unwrap();
+    let quota = Quota { bytes_hard: Some(3), ..Quota::default() };
+    soon(earlier.set_quota(NODE, &quota)).await.unwrap();
+
+    let options = ConnectOptions::new().resume(soon(earlier.detach()).await.unwrap());
+    let supervisor = soon(Supervisor::connect(options, &server.connect_string())).await.unwrap();
+    let mut events = supervisor.events();
+    let _node = supervisor.ephemeral(NODE, "too long").unwrap();
+    until(&mut events, created).await;
+    assert_node(&supervisor.client(), "old", 0).await;
+    assert!(log.text().contains("may keep its old data"), "{}", log.text());
+}
+
+/// When the first handle is dropped, its node is deleted. A write of the second handle could then
+/// hit the node of another session that has waited for the path.
+#[tokio::test]
+async fn handle_that_replaces_another_one_does_not_write_its_node() {
+    let fixture = Fixture::start().await;
+    let (supervisor, wire) = inherit(&fixture, Acl::open()).await;
+    let mut events = supervisor.events();
+    let mut node = supervisor.ephemeral(NODE, "old").unwrap();
+    let mut last = until(&mut events, standing).await;
+
+    for data in ["second", "third"] {
+        let next = supervisor.ephemeral(NODE, data).unwrap();
+        assert_eq!(until(&mut events, standing).await, last);
+        drop(std::mem::replace(&mut node, next));
+        last = until(&mut events, |event| standing(event).filter(|czxid| *czxid > last)).await;
+        assert_node(&supervisor.client(), data, 0).await;
+    }
+    assert_eq!(wire.count(OpCode::SetData), 0);
+}
+
+#[tokio::test]
 async fn inherited_node_in_another_format_gets_the_new_data() {
     let fixture = Fixture::start().await;
     let (supervisor, _) = inherit(&fixture, Acl::open()).await;
@@ -107,16 +155,16 @@ async fn inherited_node_in_another_format_gets_the_new_data() {
 }
 
 #[tokio::test]
-async fn node_of_another_session_is_not_written_by_a_resumed_one() {
+async fn node_of_another_session_is_neither_read_nor_written_by_a_resumed_one() {
     let fixture = Fixture::start().await;
     let other = fixture.connect().await;
     soon(other.create(NODE, "theirs", CreateMode::Ephemeral)).await.unwrap();
-    let (supervisor, _) = resume(&fixture, &fixture.connect().await).await;
+    let (supervisor, wire) = resume(&fixture, &fixture.connect().await).await;
     let mut events = supervisor.events();
     let _node = supervisor.ephemeral(NODE, "new").unwrap();
     let taken = |event: &_| matches!(event, SupervisorEvent::EphemeralTaken { .. }).then_some(());
     until(&mut events, taken).await;
-    assert_node(&other, "theirs", 0).await;
+    assert_eq!((wire.count(OpCode::GetData), wire.count(OpCode::SetData)), (0, 0));
 }
 
 #[tokio::test]
