@@ -108,7 +108,7 @@ impl Client {
     ///    and witnesses, whose names end in `-witness`. Call it inside
     ///    [`retry_idempotent`](Self::retry_idempotent), with a client whose chroot contains all
     ///    recipes. It needs ZooKeeper 3.6.
-    /// 3. Call `detach`. If the wait takes too long, close the session instead.
+    /// 3. Call `detach`. If step 2 takes too long, close the session instead.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
