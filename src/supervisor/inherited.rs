@@ -56,7 +56,9 @@ pub(super) async fn replace_inherited_data(
     };
 
     match client.get_data(path).await {
-        Ok((stored, current)) if stored == data || current.czxid != stat.czxid => return Ok(()),
+        Ok((stored, _)) if stored == data => return Ok(()),
+        // The node was recreated, perhaps by another session, and can have the same version.
+        Ok((_, current)) if current.czxid != stat.czxid => return Ok(()),
         Ok(_) => {}
         Err(error) if error.kind() == ErrorKind::NoNode => return Ok(()),
         // The data cannot be compared: it is protected, or not in this client's compression format.

@@ -94,6 +94,34 @@ async fn write_between_the_comparison_and_the_update_of_an_inherited_node_stays(
 }
 
 #[tokio::test]
+async fn inherited_node_that_is_deleted_before_the_comparison_is_not_written() {
+    for is_recreated in [false, true] {
+        let fixture = Fixture::start().await;
+        let (supervisor, wire) = inherit(&fixture, Acl::open()).await;
+        let mut events = supervisor.events();
+        let other = fixture.connect().await;
+
+        let deleting = wire.before(OpCode::GetData, 1, async || {
+            soon(other.delete(NODE, Version::ANY)).await.unwrap();
+            if is_recreated {
+                soon(other.create(NODE, "theirs", CreateMode::Ephemeral)).await.unwrap();
+            }
+        });
+        let _node = supervisor.ephemeral(NODE, "new").unwrap();
+        deleting.await;
+
+        let is_taken = until(&mut events, |event| match event {
+            SupervisorEvent::EphemeralStands { .. } => Some(false),
+            SupervisorEvent::EphemeralTaken { .. } => Some(true),
+            SupervisorEvent::EphemeralRefused { error, .. } => panic!("{error}"),
+            _ => None,
+        });
+        assert_eq!(is_taken.await, is_recreated);
+        assert_node(&other, if is_recreated { "theirs" } else { "new" }, 0).await;
+    }
+}
+
+#[tokio::test]
 async fn inherited_node_that_cannot_be_written_is_kept_with_a_warning() {
     let (log, _guard) = Capture::start();
     let fixture = Fixture::start().await;
