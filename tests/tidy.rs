@@ -419,10 +419,6 @@ fn public_functions_document_errors_and_cancel_safety() {
             }
             let above = lines[..at].iter().rev().copied();
             let docs: Vec<&str> = above.take_while(|line| line.starts_with(['/', '#'])).collect();
-            // An old name is documented under the new one.
-            if docs.iter().any(|line| line.starts_with("#[deprecated")) {
-                continue;
-            }
             functions += 1;
             let rest = lines[at..].join(" ");
             let signature = rest.split('{').next().unwrap_or_default();

@@ -61,8 +61,6 @@ groups:
       # Third case: the mean wait is over 15 s, as when a crash loop leaves a dead waiter at each
       # start, which blocks the lock for a session timeout. Keep this limit below that timeout, but
       # raise it if healthy holders make your calls wait so long.
-      # The last case replaces the second for processes of znode 0.1.2, which lack its metric. It
-      # sees only the mean wait of all their locks, so keep 2.5 s below their timeouts.
       - alert: ZnodeLockStuck
         expr: |
           znode_lock_long_waiters > 0
@@ -70,9 +68,6 @@ groups:
           increase(znode_lock_stuck_waits_total[3m]) > 0
           or
           rate(znode_lock_wait_seconds_sum[3m]) / rate(znode_lock_wait_seconds_count[3m]) > 15
-          or
-          rate(znode_lock_wait_seconds_sum[3m]) / rate(znode_lock_wait_seconds_count[3m]) > 2.5
-            unless znode_lock_stuck_waits_total
         for: 4m
         annotations:
           summary: "{{ $labels.instance }} does not get a lock of the kind {{ $labels.kind }}"

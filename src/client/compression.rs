@@ -8,10 +8,8 @@ use bytes::Bytes;
 /// How a client compresses the data of nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum Compression {
-    /// As `Plain`, but the application has not chosen it.
-    #[default]
-    Unset,
     /// Data is written and read unchanged.
+    #[default]
     Plain,
     #[cfg(feature = "gzip")]
     Gzip,
@@ -21,7 +19,7 @@ impl Compression {
     /// Returns data in the form in which it is stored in a node.
     pub(crate) fn encode(self, data: &[u8]) -> Cow<'_, [u8]> {
         match self {
-            Self::Unset | Self::Plain => Cow::Borrowed(data),
+            Self::Plain => Cow::Borrowed(data),
             #[cfg(feature = "gzip")]
             Self::Gzip => Cow::Owned(gzip::compress(data)),
         }
@@ -30,7 +28,7 @@ impl Compression {
     /// Returns data that was read from a node in its original form.
     pub(crate) fn decode(self, data: Bytes) -> io::Result<Bytes> {
         match self {
-            Self::Unset | Self::Plain => Ok(data),
+            Self::Plain => Ok(data),
             #[cfg(feature = "gzip")]
             Self::Gzip => gzip::decompress(&data),
         }

@@ -60,10 +60,6 @@ pub struct HostListUpdater {
     _task: AbortOnDrop<()>,
 }
 
-/// The former name of [`HostListUpdater`].
-#[deprecated(since = "0.1.0", note = "use `HostListUpdater`")]
-pub type Follower = HostListUpdater;
-
 /// # The list of servers
 impl Client {
     /// Replaces the client's list of servers. If the client's current server is not in the new

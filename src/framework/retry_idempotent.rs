@@ -179,26 +179,6 @@ impl Client {
     }
 }
 
-impl Client {
-    /// The former name of [`retry_idempotent`](Self::retry_idempotent).
-    #[deprecated(since = "0.1.0", note = "use `retry_idempotent`")]
-    pub async fn until_answered<T, F>(&self, op: impl FnMut() -> F) -> Result<T, Error>
-    where
-        F: Future<Output = Result<T, Error>>,
-    {
-        self.retry_idempotent(op).await
-    }
-
-    /// The former name of [`retry_idempotent_write`](Self::retry_idempotent_write).
-    #[deprecated(since = "0.1.0", note = "use `retry_idempotent_write`")]
-    pub async fn until_written<T, F>(&self, op: impl FnMut() -> F) -> Result<T, Error>
-    where
-        F: Future<Output = Result<T, Error>>,
-    {
-        self.retry_idempotent_write(op).await
-    }
-}
-
 /// Returns whether a request has failed without a result from a server: the connection was lost, or
 /// too many requests are queued. The session may still exist.
 pub(super) fn is_transient(error: &Error) -> bool {

@@ -176,13 +176,6 @@ impl Runtime {
         let timers_work = self.0.thread.is_some() || (*live_tasks > 0 && self.is_current());
         if timers_work { Some(poll()) } else { None }
     }
-
-    /// Returns a clone of this runtime.
-    #[deprecated(since = "0.1.1", note = "use `clone`: all work runs on the client's runtime")]
-    #[must_use]
-    pub fn for_caller(&self) -> Self {
-        self.clone()
-    }
 }
 
 impl LiveTask {

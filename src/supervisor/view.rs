@@ -122,29 +122,6 @@ impl Supervisor {
         self.with_settings_of(&self.client().without_compression())
     }
 
-    /// Returns a handle to this supervisor for a recipe that was made with `client`. It has the
-    /// settings of that client. Only those that the client has not set come from this handle: the
-    /// ACL if the client's is the open one, the compression, and a chroot below the client's.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_view_of(&self, client: &Client) -> Self {
-        let mut view = View::of(client);
-
-        let own_chroot = self.view.chroot.path().as_str();
-        let is_below_clients_chroot = view.chroot.strip(own_chroot).is_some();
-        if is_below_clients_chroot {
-            view.chroot = self.view.chroot.clone();
-        }
-        if *view.default_acl == [Acl::open()] {
-            view.default_acl = Arc::clone(&self.view.default_acl);
-        }
-        if view.compression == Compression::Unset {
-            view.compression = self.view.compression;
-        }
-
-        Self { view, ..self.clone() }
-    }
-
     fn with_settings_of(&self, client: &Client) -> Self {
         Self { view: View::of(client), ..self.clone() }
     }

@@ -1,8 +1,8 @@
 //! Pseudo-random numbers from a seed, for the client, the server's simulations and all tests.
 
 /// A SplitMix64 generator. The n-th number depends only on the seed and n, so simulations are
-/// deterministic. Users keep the seeds of their simulations, so these numbers must never change.
-/// That is why no library draws them.
+/// deterministic. An update of a library could change its numbers, and with them the run that a
+/// seed replays in the same version of znode.
 #[derive(Debug, Clone)]
 pub struct Random {
     state: u64,

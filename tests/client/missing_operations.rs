@@ -8,7 +8,7 @@ use znode::{
     SessionId, State, Version, WatchUpdate,
 };
 
-use znode_testing::{InstanceSpec, Release, TestingServer};
+use znode_testing::{InstanceSpec, ServerVersion, TestingServer};
 
 use crate::fixture::{Fixture, disconnect, readmit, reconnect, soon};
 use znode_tests::support::{Wire, connect_wired};
@@ -160,7 +160,7 @@ async fn persistent_watchers_end_when_the_client_moves_to_an_old_server() {
 /// Our server answers a transaction as Apache ZooKeeper 3.5.10 and 3.6.4 do.
 #[tokio::test]
 async fn a_multi_can_create_a_container_and_its_child_on_an_older_server() {
-    let spec = InstanceSpec::new().answer_as(Release::V3_6);
+    let spec = InstanceSpec::new().answer_as(ServerVersion::V3_6);
     let server = TestingServer::start_with(spec).await.unwrap();
     let client = server.connect().await.unwrap();
     let ops = [Op::create("/a", "", CreateMode::Container), Op::create("/a/b", "x", PERSISTENT)];
@@ -175,7 +175,7 @@ async fn a_multi_can_create_a_container_and_its_child_on_an_older_server() {
 /// Our server refuses what Apache ZooKeeper 3.4 does not know.
 #[tokio::test]
 async fn a_multi_can_create_nodes_on_an_old_server() {
-    let spec = InstanceSpec::new().answer_as(Release::V3_4);
+    let spec = InstanceSpec::new().answer_as(ServerVersion::V3_4);
     let server = TestingServer::start_with(spec).await.unwrap();
     let client = server.connect().await.unwrap();
     let created = |result: &OpResult| match result {

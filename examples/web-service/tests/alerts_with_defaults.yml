@@ -100,19 +100,6 @@ tests:
         exp_samples:
           - { labels: 'ALERTS{alertname="ZnodeLockStuck", alertstate="firing", job="web"}', value: 1 }
 
-  - name: all calls of one process of 0.1.2 time out, and another has one slow wait in a minute
-    interval: 1m
-    input_series:
-      - { series: 'znode_lock_wait_seconds_count{job="stuck"}', values: 0+12x10 }
-      - { series: 'znode_lock_wait_seconds_sum{job="stuck"}', values: 0+60x10 }
-      - { series: 'znode_lock_wait_seconds_count{job="busy"}', values: 0+1500x10 }
-      - { series: 'znode_lock_wait_seconds_sum{job="busy"}', values: 0+20x10 }
-    promql_expr_test:
-      - expr: ALERTS
-        eval_time: 5m
-        exp_samples:
-          - { labels: 'ALERTS{alertname="ZnodeLockStuck", alertstate="firing", job="stuck"}', value: 1 }
-
   - name: workers get old items, or hang with theirs
     interval: 1m
     input_series:

@@ -270,12 +270,6 @@ impl Cache {
         self.shared.lock().mirror.unreadable_paths().cloned().collect()
     }
 
-    /// The former name of [`unreadable_paths`](Self::unreadable_paths).
-    #[deprecated(since = "0.1.0", note = "use `unreadable_paths`")]
-    pub fn hidden(&self) -> Vec<Arc<str>> {
-        self.unreadable_paths()
-    }
-
     /// Returns a stream of all changes of the cache after this call.
     #[doc(alias = "listenable", alias = "getListenable")]
     pub fn changes(&self) -> CacheChanges {

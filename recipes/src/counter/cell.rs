@@ -49,9 +49,7 @@ impl Cell {
     /// Returns a stream of the data in each session of a supervisor, or else in this session.
     pub(super) fn watch(&self, supervisor: Option<&Supervisor>) -> Watched<(Bytes, Stat)> {
         match supervisor {
-            Some(supervisor) => {
-                supervisor.with_view_of(&self.store.client).watch_data(&self.store.path)
-            }
+            Some(supervisor) => supervisor.watch_data(&self.store.path),
             None => self.store.client.watch_data(&self.store.path),
         }
     }

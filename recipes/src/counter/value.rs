@@ -198,16 +198,6 @@ impl AtomicValue {
         Values::new(self.path(), self.cell.settings().watch(self.cell.supervisor()), copy)
     }
 
-    /// Returns the [`values`](Self::values) in all sessions of a supervisor. The settings of this
-    /// handle's client hold in every session. Those that it has not set come from `supervisor`.
-    #[deprecated(
-        since = "0.1.1",
-        note = "use `AtomicValue::supervised(&supervisor, path).values()`"
-    )]
-    pub fn supervised_values(&self, supervisor: &Supervisor) -> Values<Option<Vec<u8>>> {
-        Values::new(self.path(), self.cell.settings().watch(Some(supervisor)), copy)
-    }
-
     /// Writes `value` if the node has the data `expected`, or is missing if that is `None`.
     async fn swap(&self, expected: Option<Vec<u8>>, value: Vec<u8>) -> Result<bool, RecipeError> {
         let change = Change::Update(Box::new(move |current| {

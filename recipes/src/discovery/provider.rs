@@ -152,12 +152,6 @@ impl Provider {
         Ok(self)
     }
 
-    /// The former name of [`with_down_instance_policy`](Self::with_down_instance_policy).
-    #[deprecated(since = "0.1.0", note = "use `with_down_instance_policy`")]
-    pub fn with_rest(self, errors: u32, time: Duration) -> Result<Self, RecipeError> {
-        self.with_down_instance_policy(errors, time)
-    }
-
     /// Returns the instance for the next request. Returns `None` if the service has no enabled
     /// instance. If all enabled instances are skipped because of errors, the strategy chooses among
     /// all of them.

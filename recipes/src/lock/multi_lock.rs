@@ -12,7 +12,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use super::acquire::LockQueue;
 use super::mutex::Mutex;
 use super::read_write::ReadWriteLock;
-use super::wait::{Wait, acquire_in_sessions, acquire_or_cancel, acquire_within, granted};
+use super::wait::{Wait, acquire_in_sessions, acquire_within, granted};
 use crate::error::{LockError, LockErrorKind};
 use crate::guard::{Guard, GuardedClient, LostReason};
 use crate::node::Mode;
@@ -195,31 +195,6 @@ impl MultiLock {
             };
             acquire_within(first, timeout, |first, wait| locks.acquire_in_session(first, wait))
                 .await?
-        }
-    }
-
-    /// Waits for all locks for at most `timeout` in total. Returns `None` if they were not all
-    /// acquired by then.
-    ///
-    /// # Errors
-    /// As [`lock`](Self::lock).
-    ///
-    /// # Cancel safety
-    /// As [`lock`](Self::lock).
-    #[deprecated(since = "0.1.1", note = "use `lock_within`, whose timeout is an error")]
-    pub fn lock_timeout(
-        &self,
-        timeout: Duration,
-    ) -> impl Future<Output = Result<Option<MultiGuard>, LockError>> + Send + use<> {
-        let runtime = self.queues.first().map(|queue| queue.settings().client.runtime().clone());
-        let lock = self.lock();
-        let try_lock = self.try_lock();
-        async move {
-            match runtime {
-                Some(runtime) => acquire_or_cancel(runtime, timeout, lock, try_lock).await,
-                // An empty set is acquired at once.
-                None => try_lock.await,
-            }
         }
     }
 

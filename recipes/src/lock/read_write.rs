@@ -7,7 +7,7 @@ use znode::{Client, Supervisor};
 use super::acquire::LockQueue;
 use super::place::Waiting;
 use super::read_write_guards::{ReadGuard, WriteGuard};
-use super::wait::{Wait, acquire_or_cancel, acquire_within, granted};
+use super::wait::{Wait, acquire_within, granted};
 use crate::error::LockError;
 use crate::guard::LockOptions;
 use crate::node::Mode;
@@ -218,24 +218,6 @@ impl ReadWriteLock {
         async move { acquire_within(&queue, timeout, ReadGuard::acquire).await }
     }
 
-    /// Waits for at most `timeout` to acquire the lock for reading. Returns `None` if it was not
-    /// acquired by then. The timeout includes reconnecting, as with
-    /// [`Mutex::lock_timeout`](crate::Mutex::lock_timeout).
-    ///
-    /// # Errors
-    /// As [`read`](Self::read).
-    ///
-    /// # Cancel safety
-    /// As [`read`](Self::read).
-    #[deprecated(since = "0.1.1", note = "use `read_within`, whose timeout is an error")]
-    pub fn read_timeout(
-        &self,
-        timeout: Duration,
-    ) -> impl Future<Output = Result<Option<ReadGuard>, LockError>> + Send + use<> {
-        let runtime = self.queue.settings().client.runtime().clone();
-        acquire_or_cancel(runtime, timeout, self.read(), self.try_read())
-    }
-
     /// Acquires the lock for writing. The timeout ends the wait for other clients, as with
     /// [`Mutex::lock_within`](crate::Mutex::lock_within).
     ///
@@ -251,24 +233,6 @@ impl ReadWriteLock {
     ) -> impl Future<Output = Result<WriteGuard, LockError>> + Send + use<> {
         let queue = self.queue.clone();
         async move { acquire_within(&queue, timeout, WriteGuard::acquire).await }
-    }
-
-    /// Waits for at most `timeout` to acquire the lock for writing. Returns `None` if it was not
-    /// acquired by then. The timeout includes reconnecting, as with
-    /// [`Mutex::lock_timeout`](crate::Mutex::lock_timeout).
-    ///
-    /// # Errors
-    /// As [`write`](Self::write).
-    ///
-    /// # Cancel safety
-    /// As [`write`](Self::write).
-    #[deprecated(since = "0.1.1", note = "use `write_within`, whose timeout is an error")]
-    pub fn write_timeout(
-        &self,
-        timeout: Duration,
-    ) -> impl Future<Output = Result<Option<WriteGuard>, LockError>> + Send + use<> {
-        let runtime = self.queue.settings().client.runtime().clone();
-        acquire_or_cancel(runtime, timeout, self.write(), self.try_write())
     }
 
     /// Returns a stream that waits for the lock in the given mode, and reports each new position in

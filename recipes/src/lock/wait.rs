@@ -130,20 +130,3 @@ where
     };
     Err(LockError::timeout_in_outage(path, timeout, outage))
 }
-
-/// Awaits `acquire` for at most `timeout`, and then drops it and returns `None`. If the timeout is
-/// zero, awaits `try_acquire` instead. The deprecated `*_timeout` methods work in this way.
-pub(super) async fn acquire_or_cancel<T>(
-    runtime: Runtime,
-    timeout: Duration,
-    acquire: impl Future<Output = Result<T, LockError>>,
-    try_acquire: impl Future<Output = Result<Option<T>, LockError>>,
-) -> Result<Option<T>, LockError> {
-    if timeout.is_zero() {
-        return try_acquire.await;
-    }
-    match runtime.timeout(timeout, acquire).await {
-        Ok(acquired) => acquired.map(Some),
-        Err(_elapsed) => Ok(None),
-    }
-}

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use futures::stream::{BoxStream, StreamExt, iter, unfold};
-use znode::Supervisor;
 
 use super::handle::Queue;
 use super::session_queue::SessionQueue;
@@ -13,7 +12,7 @@ use super::sharded::ShardedQueue;
 use super::simple::SimpleQueue;
 use super::stream::Deliveries;
 use crate::error::RecipeError;
-use crate::support::per_session::{PerSession, SessionState};
+use crate::support::per_session::SessionState;
 use crate::support::sessions::SessionError;
 
 impl Queue {
@@ -53,18 +52,6 @@ impl Queue {
     pub fn deliveries(&self) -> Deliveries {
         Deliveries::new(self.0.stream(|queue| take_until_error(queue, SessionQueue::take)))
     }
-
-    /// Returns the [`deliveries`](Self::deliveries) of this queue in all sessions of a supervisor.
-    ///
-    /// The chroot, the default ACL and the compression of this queue's client hold in every
-    /// session. Those that the client has not set come from `supervisor`, and so does a chroot
-    /// below that of the client. The same rule applies to the dead-letter queue, and to the queue
-    /// that is given to [`ack_and_put`](crate::Delivery::ack_and_put).
-    #[deprecated(since = "0.1.1", note = "use `Queue::supervised(&supervisor, path).deliveries()`")]
-    pub fn supervised_deliveries(&self, supervisor: &Supervisor) -> Deliveries {
-        let queue = self.0.clone().with(|queue| queue.paths.supervisor = Some(supervisor.clone()));
-        Self(with_own_view(queue, supervisor)).deliveries()
-    }
 }
 
 impl ShardedQueue {
@@ -72,17 +59,6 @@ impl ShardedQueue {
     /// [`Queue::deliveries`] does.
     pub fn deliveries(&self) -> Deliveries {
         Deliveries::new(self.0.stream(|queue| take_until_error(queue, SessionShards::take)))
-    }
-
-    /// Returns the [`deliveries`](Self::deliveries) of this queue in all sessions of a supervisor.
-    /// The settings of this queue's client hold as with [`Queue::supervised_deliveries`].
-    #[deprecated(
-        since = "0.1.1",
-        note = "use `ShardedQueue::supervised(&supervisor, path).deliveries()`"
-    )]
-    pub fn supervised_deliveries(&self, supervisor: &Supervisor) -> Deliveries {
-        let queue = self.0.clone().with(|queue| queue.paths.supervisor = Some(supervisor.clone()));
-        Self(with_own_view(queue, supervisor)).deliveries()
     }
 }
 
@@ -124,37 +100,14 @@ impl SimpleQueue {
                 self.0.stream(|queue| take_until_error(queue, SessionSimpleQueue::take)),
             );
         }
-        self.items_reporting(SessionError::may_have_written)
-    }
-
-    /// Returns the items of all sessions. The stream also yields an error that ends a session, if
-    /// `is_reported` accepts it.
-    fn items_reporting(&self, is_reported: fn(&RecipeError) -> bool) -> Deliveries<Vec<u8>> {
-        let nested = self.0.stream(move |queue| {
+        let nested = self.0.stream(|queue| {
             let items = take_until_error(queue, SessionSimpleQueue::take);
-            items.flat_map(move |item| iter(with_reported_end(item, is_reported)))
+            items.flat_map(|item| iter(with_reported_end(item)))
         });
         // The caller gets the errors of both levels.
         let items = nested.map(|item| item?);
         Deliveries::new(items.boxed())
     }
-
-    /// Returns the [`items`](Self::items) of this queue in all sessions of a supervisor, and an
-    /// error for the end of each session. The settings of this queue's client hold as with
-    /// [`Queue::supervised_deliveries`].
-    #[deprecated(
-        since = "0.1.1",
-        note = "use `SimpleQueue::supervised(&supervisor, path).items()`"
-    )]
-    pub fn supervised_items(&self, supervisor: &Supervisor) -> Deliveries<Vec<u8>> {
-        Self(with_own_view(self.0.clone(), supervisor)).items_reporting(|_| true)
-    }
-}
-
-/// Returns a supervised handle that keeps the settings of the queue's client.
-fn with_own_view<S: SessionState>(queue: PerSession<S>, supervisor: &Supervisor) -> PerSession<S> {
-    let supervisor = supervisor.with_view_of(queue.settings().client());
-    queue.supervised(&supervisor)
 }
 
 /// Returns a stream that calls `take` repeatedly in one session. It ends after an error.
@@ -178,14 +131,13 @@ where
 }
 
 /// Returns what the stream over all sessions has to process for this item. That stream does not
-/// yield the error that ends a session. So one that `is_reported` is returned twice: first as an
-/// item for the caller, and then as the end of the session.
+/// yield the error that ends a session. So one that may have cost an item is returned twice:
+/// first as an item for the caller, and then as the end of the session.
 fn with_reported_end<T>(
     item: Result<T, RecipeError>,
-    is_reported: fn(&RecipeError) -> bool,
 ) -> Vec<Result<Result<T, RecipeError>, RecipeError>> {
     match item {
-        Err(error) if error.is_session_over() && is_reported(&error) => {
+        Err(error) if error.is_session_over() && error.may_have_written() => {
             vec![Ok(Err(error.clone())), Err(error)]
         }
         item => vec![item.map(Ok)],

@@ -32,13 +32,11 @@ pub(super) struct QueuePaths {
     /// only the witness nodes are here, which show whether a change was executed.
     pub(super) claims: Arc<str>,
     pub(super) order: Order,
-    /// The handle that `supervised_deliveries` was given, if these are the paths of its stream.
-    pub(super) supervisor: Option<Supervisor>,
 }
 
 impl QueuePaths {
     pub(super) fn new(client: Client, path: Arc<str>, claims: Arc<str>, order: Order) -> Self {
-        Self { client, path, claims, order, supervisor: None }
+        Self { client, path, claims, order }
     }
 
     /// Returns the paths of a queue whose claims are at their default path.
@@ -48,18 +46,12 @@ impl QueuePaths {
     }
 
     /// Returns the paths with which this queue's session writes to `other`. They keep the settings
-    /// of its client. In a supervised stream, the supervisor adds those that are not set, as it
-    /// does for this queue.
+    /// of its client.
     ///
     /// # Errors
     /// `InvalidArgument` if the chroots differ.
     pub(super) fn target(&self, other: &Self) -> Result<Self, RecipeError> {
-        let client = match &self.supervisor {
-            Some(supervisor) => {
-                supervisor.with_view_of(&other.client).client().in_session_of(&self.client)
-            }
-            None => other.client.in_session_of(&self.client),
-        };
+        let client = other.client.in_session_of(&self.client);
         let target = Self { client, ..other.clone() };
         self.check_same_chroot(&target)?;
         Ok(target)
@@ -91,7 +83,7 @@ impl QueuePaths {
         &self,
         create_nodes: impl Fn(Self) -> F + Send + Sync + 'static,
     ) -> Witnesses {
-        let paths = Self { client: self.client.for_background(), supervisor: None, ..self.clone() };
+        let paths = Self { client: self.client.for_background(), ..self.clone() };
         let make_parents = move || create_nodes(paths.clone()).boxed();
         Witnesses::new(&self.client, &self.claims, Some(Box::new(make_parents)))
     }

@@ -85,18 +85,6 @@ pub fn runtime() -> io::Result<Runtime> {
     Builder::new_current_thread().enable_all().build()
 }
 
-/// Creates the runtime for a test whose argument `start_paused` is neither `true` nor `false`.
-///
-/// # Errors
-/// As [`runtime`].
-#[deprecated(
-    since = "0.1.0",
-    note = "`start_paused` must be `true` or `false`; any other value has no effect"
-)]
-pub fn runtime_without_pause() -> io::Result<Runtime> {
-    runtime()
-}
-
 /// Creates the runtime for one test, with as many threads as the machine has processors.
 ///
 /// # Errors

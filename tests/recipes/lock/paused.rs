@@ -1,6 +1,5 @@
 //! Tests that would take hours. Their clock is paused, and only advances when all tasks wait. They
 //! run on our server only, over in-memory connections.
-#![expect(deprecated, reason = "the older timed calls must keep their exact limit")]
 
 use std::future::Future;
 use std::time::Duration;
@@ -37,29 +36,6 @@ fn now() -> Instant {
 
 async fn patiently<F: Future>(what: F) -> F::Output {
     timeout(HOUR * 24, what).await.expect("it happens within a day")
-}
-
-#[tokio::test(start_paused = true)]
-async fn time_limit_of_a_lock_call_applies_even_without_replies() {
-    let server = TestingServer::start().await.unwrap();
-    let (client, wire) = connect(&server).await;
-    let holder = Mutex::new(&server.connect().await.unwrap(), LOCK).lock().await.unwrap();
-    for limit in [Duration::from_millis(1), Duration::from_secs(1), HALF_MINUTE / 2] {
-        for is_stalled in [false, true] {
-            if is_stalled {
-                wire.stall();
-            }
-            let asked = now();
-            let guard = patiently(Mutex::new(&client, LOCK).lock_timeout(limit)).await.unwrap();
-            let waited = now() - asked;
-            assert!(guard.is_none());
-            assert!(waited + GRAIN >= limit && waited <= limit + GRAIN, "{limit:?}: {waited:?}");
-            wire.resume();
-            client.sync("/").await.unwrap();
-            assert_eq!(client.get_children(LOCK).await.unwrap().len(), 1);
-        }
-    }
-    holder.release().await.unwrap();
 }
 
 /// Covers go-zookeeper 1d7be4e.
@@ -129,7 +105,7 @@ async fn locks_stay_held_during_a_short_server_restart() {
     let (client, _wire) = connect(&server).await;
     let guard = Mutex::new(&client, LOCK).lock().await.unwrap();
     let token = guard.token();
-    let waiter = spawn(Mutex::new(&server.connect().await.unwrap(), LOCK).lock_timeout(HOUR));
+    let waiter = spawn(Mutex::new(&server.connect().await.unwrap(), LOCK).lock_within(HOUR));
     server.stop().await;
     tokio::time::sleep(Duration::from_secs(5)).await; // virtual: the clock is paused
     assert_eq!(client.state(), State::Suspect);
@@ -138,7 +114,7 @@ async fn locks_stay_held_during_a_short_server_restart() {
     patiently(client.sync("/")).await.unwrap();
     assert_eq!((guard.state(), guard.token()), (GuardState::Held, token));
     guard.release().await.unwrap();
-    let next = patiently(waiter).await.unwrap().unwrap().unwrap();
+    let next = patiently(waiter).await.unwrap().unwrap();
     assert!(next.token() > token);
 }
 

@@ -1,9 +1,8 @@
 //! Locks that are requested without waiting, or with a time limit.
-#![expect(deprecated, reason = "the older timed calls must keep their exact limit")]
 
 use std::time::Duration;
 
-use znode_recipes::Mutex;
+use znode_recipes::{LockErrorKind, Mutex};
 
 use crate::fixture::{Fixture, LOCK, contenders, soon};
 use znode_tests::support::spawn;
@@ -38,11 +37,11 @@ async fn try_lock_leaves_no_node_if_another_client_holds_the_lock() {
 async fn lock_call_with_a_time_limit_of_zero_tries_once() {
     let fixture = Fixture::start().await;
     let (client, other) = (fixture.connect().await, fixture.connect().await);
-    let guard = soon(Mutex::new(&client, LOCK).lock_timeout(Duration::ZERO)).await.unwrap();
-    let second = Mutex::new(&other, LOCK).lock_timeout(Duration::ZERO);
-    assert!(soon(second).await.unwrap().is_none());
+    let guard = soon(Mutex::new(&client, LOCK).lock_within(Duration::ZERO)).await.unwrap();
+    let second = Mutex::new(&other, LOCK).lock_within(Duration::ZERO);
+    assert_eq!(soon(second).await.unwrap_err().kind(), LockErrorKind::Timeout);
     assert_eq!(contenders(&client).await.len(), 1);
-    drop(guard.unwrap());
+    drop(guard);
     fixture.nothing_left().await;
 }
 
@@ -51,7 +50,8 @@ async fn lock_call_that_times_out_leaves_no_node() {
     let fixture = Fixture::ignoring_stalls().await;
     let (client, other) = (fixture.connect().await, fixture.connect().await);
     let guard = soon(Mutex::new(&client, LOCK).lock()).await.unwrap();
-    assert!(soon(Mutex::new(&other, LOCK).lock_timeout(LIMIT)).await.unwrap().is_none());
+    let error = soon(Mutex::new(&other, LOCK).lock_within(LIMIT)).await.unwrap_err();
+    assert_eq!(error.kind(), LockErrorKind::Timeout);
     // The node is deleted before the client's next request.
     assert_eq!(contenders(&other).await.len(), 1);
     guard.release().await.unwrap();
@@ -63,9 +63,9 @@ async fn lock_call_with_a_time_limit_gets_a_released_lock() {
     let fixture = Fixture::start().await;
     let (client, other) = (fixture.connect().await, fixture.connect().await);
     let guard = soon(Mutex::new(&client, LOCK).lock()).await.unwrap();
-    let waiter = spawn(Mutex::new(&other, LOCK).lock_timeout(Duration::MAX));
+    let waiter = spawn(Mutex::new(&other, LOCK).lock_within(Duration::MAX));
     crate::fixture::children_are(&client, 2).await;
     guard.release().await.unwrap();
-    drop(soon(waiter).await.unwrap().unwrap().unwrap());
+    drop(soon(waiter).await.unwrap().unwrap());
     fixture.nothing_left().await;
 }

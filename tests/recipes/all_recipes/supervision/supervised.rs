@@ -436,25 +436,19 @@ async fn sharded_queue_worker_continues_to_take_items_in_the_next_session() {
 }
 
 #[tokio::test]
-#[expect(deprecated, reason = "only the older stream reports each end")]
-async fn simple_queue_worker_reports_the_end_of_its_session_and_continues() {
+async fn waiting_simple_queue_worker_continues_in_each_session() {
     let service = Service::start().await;
     let theirs = SimpleQueue::new(&service.fixture.connect().await, "/queues/mail");
-    let ours = SimpleQueue::supervised(&service.supervisor, "/queues/mail");
-    let mut items = pin!(ours.supervised_items(&service.supervisor));
+    let mut items = pin!(SimpleQueue::supervised(&service.supervisor, "/queues/mail").items());
     for item in ["one", "two"] {
         soon(theirs.put(item)).await.unwrap();
         assert_eq!(soon(items.next()).await.unwrap().unwrap(), item.as_bytes());
         assert!(is_pending(&mut items.next()));
         service.lose_session().await;
-        let error = soon(items.next()).await.unwrap().unwrap_err();
-        assert!(error.is_session_over(), "{error}");
-        assert_ne!(error.outcome(), Outcome::Unknown, "the worker had only waited");
     }
     soon(theirs.put("three")).await.unwrap();
     assert_eq!(soon(items.next()).await.unwrap().unwrap(), b"three");
     soon(service.supervisor.close()).await.unwrap();
-    assert!(soon(items.next()).await.unwrap().is_err());
     assert!(soon(items.next()).await.is_none());
 }
 

@@ -1,6 +1,6 @@
 //! The settings of an exploration, and the runs that they leave room for.
 //!
-//! Pairs and extra faults are stages with limits of their own, so that a seed keeps its sample of
+//! Pairs and extra faults are stages with limits of their own, so that they do not crowd out
 //! the single faults. A late request arrives before its client's next handshake, because
 //! no program can guard against a later one.
 

@@ -22,8 +22,6 @@
 //!
 //! # Adding a fault
 //!
-//! - Users store the name of a run and its seed, so both must keep their meaning. Therefore a new
-//!   kind of fault is a stage of its own, after the existing ones.
 //! - A fault must not last much longer than an expiry, because tests have their own timeouts.
 //! - It must fail no request of the test's own clients. A program is told apart from these by its
 //!   connect string, which names the program.
