@@ -10,12 +10,12 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::thread;
 
-use znode::Stat;
-use znode::proto::replies::{Create2Reply, DataReply, PathReply, StatReply};
-use znode::proto::{
+use znode::__private::proto::replies::{Create2Reply, DataReply, PathReply, StatReply};
+use znode::__private::proto::{
     ConnectResponse, Decoder, ErrorCode, JutePut, OpCode, ReplyHeader, RequestHeader, SessionId,
     Zxid,
 };
+use znode::Stat;
 
 use crate::frames::{next_frame, put_frame};
 use crate::group_commit::GroupCommit;

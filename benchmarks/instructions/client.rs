@@ -5,18 +5,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use znode::proto::FRAME_LEN_MAX;
-use znode::proto::replies::{DataReply, NamesReply};
-use znode::proto::requests::{ReadRequest, SetDataRequest};
-use znode::proto::{
+use znode::__private::proto::FRAME_LEN_MAX;
+use znode::__private::proto::replies::{DataReply, NamesReply};
+use znode::__private::proto::requests::{ReadRequest, SetDataRequest};
+use znode::__private::proto::{
     ConnectResponse, Decoder, Encode, ErrorCode, EventType, JutePut, KeeperState, OpCode,
     ReplyHeader, SessionId, Version, WatcherEvent, Xid, Zxid,
 };
-use znode::session::{
+use znode::__private::session::{
     Config, Input, Limits, Outbox, Registration, Request, Session, Want, WatchEffect, WatcherId,
 };
 use znode::{HostPort, Moment, ShuffledRing, Stat};
-use znode_testing::counting::{Ready, Work};
+use znode_testing::__private::counting::{Ready, Work};
 
 /// The measured operations of the client.
 pub(crate) const WORKS: &[(&str, Ready)] = &[

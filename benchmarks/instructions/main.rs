@@ -17,7 +17,7 @@ use std::process::{Command, ExitCode};
 use clap::Parser;
 use figures::{Figures, Growth};
 use znode_benchmarks::Error;
-use znode_testing::counting::{self, Work};
+use znode_testing::__private::counting::{self, Work};
 
 /// The file with the committed figures.
 const COMMITTED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/instructions/figures.txt");

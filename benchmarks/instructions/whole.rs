@@ -4,8 +4,8 @@ use futures::future::join_all;
 use tokio::runtime::{Builder, Runtime};
 use znode::{Client, CreateMode, Version};
 use znode_recipes::Mutex;
+use znode_testing::__private::counting::{Ready, Work};
 use znode_testing::TestingServer;
-use znode_testing::counting::{Ready, Work};
 
 /// The measured operations.
 pub(crate) const WORKS: &[(&str, Ready)] = &[

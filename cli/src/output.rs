@@ -182,7 +182,7 @@ pub(crate) fn put_data(object: &mut Map<String, Value>, data: &[u8]) {
 pub(crate) fn stat_fields(stat: &Stat) -> [(&'static str, String, Value); 11] {
     let number = |name, number: i64| (name, number.to_string(), json!(number));
     let id = |name, id: String| (name, id.clone(), json!(id));
-    let time = |name, ms: i64| (name, znode::utc::iso(ms), json!(ms));
+    let time = |name, ms: i64| (name, znode::__private::utc::iso(ms), json!(ms));
     [
         id("cZxid", stat.czxid.to_string()),
         time("ctime", stat.ctime),

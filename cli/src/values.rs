@@ -3,8 +3,8 @@
 use std::io;
 use std::time::Duration;
 
-use znode::config_values::parse_duration;
-use znode::limited_file::read_at_most;
+use znode::__private::config_values::parse_duration;
+use znode::__private::limited_file::read_at_most;
 use znode::{Acl, Perms};
 
 /// The maximum number of bytes in a node. The client accepts no longer answer from a server.

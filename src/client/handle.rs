@@ -6,7 +6,6 @@ use super::Client;
 use crate::io::own_thread::Owner;
 use crate::io::runtime::Runtime;
 use crate::io::shared::Shared;
-use crate::session::Ending;
 
 /// State shared by the clients and watchers of a session. The session is closed when its last
 /// handle is dropped. A session has only one handle, unless it runs on its own thread.
@@ -43,30 +42,6 @@ impl Drop for Closer {
 }
 
 impl Client {
-    /// Returns whether the end of the client's runtime has ended the session. Only the recipes use
-    /// this method.
-    #[doc(hidden)]
-    pub fn has_runtime_ended(&self) -> bool {
-        self.shared().ending() == Some(Ending::RuntimeEnded)
-    }
-
-    /// Returns the runtime of the client, which provides all tasks and timers, and the clock. Only
-    /// the recipes use this method.
-    #[doc(hidden)]
-    pub fn runtime(&self) -> &Runtime {
-        &self.handle.runtime
-    }
-
-    /// Returns a clone for a task that no value of the application owns, such as a deletion after a
-    /// drop. It keeps the session open, but does not count as a handle of the application: if the
-    /// client has its own thread, the drop of the application's last handle waits for such tasks.
-    /// Only the recipes use this method.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn for_background(&self) -> Self {
-        self.with_owner(None)
-    }
-
     /// Returns a clone that does not keep the session open.
     pub(crate) fn weak(&self) -> Self {
         let handle = Handle {
@@ -76,14 +51,6 @@ impl Client {
             owner: None,
         };
         Self { handle: Arc::new(handle), ..self.clone() }
-    }
-
-    /// Returns the value of type `T` that all handles of this session share. The value must not
-    /// keep a `Client` for longer than the application does, or the session would never be closed.
-    /// Only the recipes use this method.
-    #[doc(hidden)]
-    pub fn session_local<T: Default + Send + Sync + 'static>(&self) -> Arc<T> {
-        self.shared().locals.get()
     }
 
     /// Returns the owner that the application's handles share, if this is one of them and the

@@ -12,6 +12,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 
 use crate::client::Client;
+use crate::client::internals::ClientInternals;
 use crate::error::Error;
 use crate::framework::retry::{Retries, RetryPolicy};
 use crate::hosts::client_addresses;
@@ -560,7 +561,8 @@ fn server_list(names: &[HostPort], known: &[Vec<HostPort>]) -> Vec<HostPort> {
 
 /// Returns the text of the file, and its servers.
 async fn read_hosts_file(client: &Client, path: PathBuf) -> io::Result<(String, Vec<HostPort>)> {
-    let text = client.runtime().read_files(move || crate::limited_file::read_text(&path)).await??;
+    let text =
+        client.runtime().read_files(move || crate::io::limited_file::read_text(&path)).await??;
     let hosts = client.parse_hosts(text.trim()).map_err(io::Error::other)?;
     Ok((text, hosts))
 }

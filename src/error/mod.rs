@@ -211,20 +211,6 @@ impl Error {
         }
     }
 
-    /// Returns whether a node was not created because its parent, which is not the chroot, does not
-    /// exist. Only the recipes use this method.
-    #[doc(hidden)]
-    pub fn is_parent_missing(&self) -> bool {
-        self.is_parent_missing
-    }
-
-    /// Appends to the message what the user can do. Only the recipes use this method.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_advice(self, advice: impl Into<String>) -> Self {
-        self.caused_by(io::Error::other(advice.into()))
-    }
-
     // ---- constructors -------------------------------------------------------------------------
 
     /// Creates an error, for example as the result of a test double. `op` is the name of the method
@@ -371,10 +357,8 @@ impl Error {
         Self::new(kind, op, Outcome::NotSent)
     }
 
-    /// Creates the error of an operation whose timeout has passed. Only the recipes use this
-    /// function.
-    #[doc(hidden)]
-    pub fn timeout(op: &'static str) -> Self {
+    /// Creates the error of an operation whose timeout has passed.
+    pub(crate) fn timeout(op: &'static str) -> Self {
         Self::new(ErrorKind::Timeout, op, Outcome::Unknown)
     }
 
@@ -483,6 +467,18 @@ impl StdError for Error {
             None => Some(source),
         }
     }
+}
+
+/// Returns whether a node was not created because its parent, which is not the chroot, does not
+/// exist.
+pub fn is_parent_missing(error: &Error) -> bool {
+    error.is_parent_missing
+}
+
+/// Appends to the message what the user can do.
+#[must_use]
+pub fn with_advice(error: Error, advice: impl Into<String>) -> Error {
+    error.caused_by(io::Error::other(advice.into()))
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@
 use std::future::Future;
 
 use crate::client::Client;
+use crate::client::internals::ClientInternals;
 use crate::error::{Error, ErrorKind};
 use crate::ops::Op;
 use crate::types::create_mode::CreateMode;
@@ -64,42 +65,6 @@ impl Client {
         Ok(container_or_persistent(is_supported))
     }
 
-    /// Calls `write` with [`CreateMode::Container`]. If that fails because the server does not
-    /// support containers, calls it again with [`CreateMode::Persistent`]. This method exists only
-    /// for the `znode-recipes` package.
-    ///
-    /// ```no_run
-    /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
-    /// client.with_container_mode(|mode| client.create("/batch-7", "", mode)).await?;
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    /// Those of `write`.
-    ///
-    /// # Cancel safety
-    /// The same as that of `write`.
-    #[doc(hidden)]
-    pub async fn with_container_mode<T, F>(
-        &self,
-        write: impl Fn(CreateMode) -> F,
-    ) -> Result<T, Error>
-    where
-        F: Future<Output = Result<T, Error>>,
-    {
-        // Until a probe has decided, assume support, unless a wrong guess would end the session.
-        let known_support = self.shared().has_containers.get().copied();
-        let mode = container_or_persistent(known_support.unwrap_or(!self.ends_with_connection()));
-
-        match write(mode).await {
-            Err(error) if mode == CreateMode::Container && self.lacks_containers(&error).await => {
-                write(CreateMode::Persistent).await
-            }
-            result => result,
-        }
-    }
-
     /// Returns whether `error` means that a create has failed because the server does not support
     /// containers. Such a server also closes the connection, so its reply can be lost.
     async fn lacks_containers(&self, error: &Error) -> bool {
@@ -121,13 +86,6 @@ impl Client {
                  as persistent nodes, and these remain after their last child is deleted"
             );
         }
-    }
-
-    /// Returns whether the server would end the session if it got an unknown operation. ClickHouse
-    /// Keeper does. Only the recipes use this method.
-    #[doc(hidden)]
-    pub fn ends_with_connection(&self) -> bool {
-        self.shared().established().ends_with_connection()
     }
 
     /// Finds out whether the server supports containers, by a transaction that would create one but
@@ -165,4 +123,31 @@ impl Client {
 
 fn container_or_persistent(has_containers: bool) -> CreateMode {
     if has_containers { CreateMode::Container } else { CreateMode::Persistent }
+}
+
+/// Calls `write` with [`CreateMode::Container`]. If that fails because the server does not
+/// support containers, calls it again with [`CreateMode::Persistent`].
+///
+/// # Errors
+/// Those of `write`.
+///
+/// # Cancel safety
+/// The same as that of `write`.
+pub async fn with_container_mode<T, F>(
+    client: &Client,
+    write: impl Fn(CreateMode) -> F,
+) -> Result<T, Error>
+where
+    F: Future<Output = Result<T, Error>>,
+{
+    // Until a probe has decided, assume support, unless a wrong guess would end the session.
+    let known_support = client.shared().has_containers.get().copied();
+    let mode = container_or_persistent(known_support.unwrap_or(!client.ends_with_connection()));
+
+    match write(mode).await {
+        Err(error) if mode == CreateMode::Container && client.lacks_containers(&error).await => {
+            write(CreateMode::Persistent).await
+        }
+        result => result,
+    }
 }

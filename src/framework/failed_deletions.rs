@@ -5,6 +5,7 @@ use std::sync::{Mutex, PoisonError};
 
 use super::retry_idempotent::is_transient_for_write;
 use crate::client::Client;
+use crate::client::internals::ClientInternals;
 use crate::error::{Error, ErrorKind};
 
 /// The number of paths for which a session remembers that it has logged an error. One more path

@@ -7,6 +7,7 @@ use tokio::task::JoinHandle;
 use super::failed_deletions::log_failed_deletion;
 use super::retry_idempotent::{RetryBackoff, is_transient_for_write};
 use crate::client::Client;
+use crate::client::internals::ClientInternals;
 use crate::client::reply::Reply;
 use crate::error::{Error, ErrorKind, Outcome};
 use crate::proto::Version;

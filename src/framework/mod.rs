@@ -57,7 +57,7 @@ mod guaranteed;
 
 mod protected;
 
-mod containers;
+pub(crate) mod containers;
 
 mod guid;
 
@@ -67,7 +67,7 @@ mod failed_deletions;
 pub(crate) mod late;
 pub(crate) mod resends;
 pub(crate) mod retry;
-mod sequence_counter;
+pub(crate) mod sequence_counter;
 pub(crate) mod sweeper;
 
 pub use create_or_set::Stored;

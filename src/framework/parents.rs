@@ -8,8 +8,10 @@ use futures::future::{OptionFuture, join_all};
 
 use super::retry_idempotent::{RetryBackoff, is_transient, race_policy};
 use crate::client::Client;
+use crate::client::internals::ClientInternals;
 use crate::client::reply::Reply;
 use crate::error::{Error, ErrorKind};
+use crate::framework::containers::with_container_mode;
 use crate::ops::Created;
 use crate::proto::ErrorCode;
 use crate::types::acl::Acl;
@@ -183,7 +185,7 @@ impl Client {
                     self.create_missing(path, CreateMode::Persistent, &acl, on_container).await
                 }
                 Parents::Container => {
-                    self.with_container_mode(|mode| {
+                    with_container_mode(&self, |mode| {
                         self.create_missing(path, mode, &acl, on_container)
                     })
                     .await

@@ -10,6 +10,7 @@ use super::late::SendMark;
 use super::resends::Resends;
 use super::sweeper::OrphanNode;
 use crate::client::Client;
+use crate::client::internals::ClientInternals;
 use crate::client::reply::Reply;
 use crate::error::{Error, ErrorKind, Outcome};
 use crate::ops::Created;

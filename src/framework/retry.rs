@@ -9,6 +9,7 @@ use backoff::backoff::Backoff;
 use backoff::exponential::ExponentialBackoff;
 
 use crate::client::Client;
+use crate::client::internals::ClientInternals;
 use crate::error::whole_call::may_have_changed;
 use crate::error::{Error, ErrorKind, Outcome};
 use crate::types::backoff::jittered;

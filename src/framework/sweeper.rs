@@ -19,6 +19,7 @@ pub use self::orphan::{CleanupOp, OrphanNode};
 pub use self::owners::Ownership;
 use super::failed_deletions::{is_worth_logging, log_failed_deletion};
 use crate::client::Client;
+use crate::client::internals::ClientInternals;
 use crate::error::{Error, ErrorKind};
 use crate::types::backoff::Backoff;
 

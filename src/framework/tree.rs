@@ -10,6 +10,7 @@ use bytes::Bytes;
 use super::walk::TreeNode;
 use crate::client::Client;
 use crate::error::Error;
+use crate::framework::sequence_counter::advance_sequence;
 use crate::ops::{Op, op_len};
 use crate::types::create_mode::CreateMode;
 use crate::types::path;
@@ -186,7 +187,7 @@ impl Client {
 
         // Otherwise new sequential nodes would overtake the imported ones, or collide with them.
         for (parent, highest) in highest_numbers {
-            let advanced = self.advance_sequence(&path::join(path, parent), highest).await;
+            let advanced = advance_sequence(&self, &path::join(path, parent), highest).await;
             advanced.map_err(|error| error.unknown_if(true))?;
         }
         if let Some(path) = too_high_path {

@@ -12,6 +12,7 @@ use tracing::Instrument;
 use self::node::Witness;
 use super::resends::Resends;
 use crate::client::Client;
+use crate::client::internals::ClientInternals;
 use crate::error::{Error, ErrorKind, Outcome};
 use crate::ops::{Op, OpResult};
 use crate::proto::Zxid;

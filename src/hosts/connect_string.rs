@@ -232,7 +232,6 @@ pub enum InvalidConnectString {
     #[error("chroot: {0}")]
     Chroot(#[source] InvalidPath),
     /// The chroot is a valid path, but has text that is probably not meant to belong to it.
-    #[doc(hidden)]
     #[error("the chroot {0:?} {1}; if the node really has this name, use with_chroot")]
     MistypedChroot(String, &'static str),
 }

@@ -61,8 +61,7 @@ impl Link {
         host: &HostPort,
         addresses: Vec<SocketAddr>,
     ) -> Self {
-        let (signal, accepted) = oneshot::channel();
-        let connecting = connector.connect_signalling(host, addresses, signal);
+        let (connecting, accepted) = super::accepted::connect(connector, host, addresses);
         Self::Connecting { connecting, accepted: Some(accepted) }
     }
 

@@ -8,7 +8,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::oneshot;
 
 use crate::hosts::connect_string::{HostPort, Scheme};
 
@@ -154,24 +153,6 @@ pub trait Connector: Send + Sync + fmt::Debug + 'static {
     fn supports(&self, scheme: Scheme) -> bool {
         scheme == Scheme::Tcp
     }
-
-    /// Does what [`connect_to`](Self::connect_to) does, and signals `accepted` before a TLS
-    /// handshake. So the client can tell a dead network from an overloaded server. This method is
-    /// no part of the interface.
-    ///
-    /// The default cannot see the handshake, so all of its time counts as a wait for the server.
-    #[doc(hidden)]
-    fn connect_signalling(
-        &self,
-        host: &HostPort,
-        addresses: Vec<SocketAddr>,
-        accepted: oneshot::Sender<()>,
-    ) -> Connecting {
-        if host.scheme() == Scheme::Tls {
-            let _ = accepted.send(());
-        }
-        self.connect_to(host, addresses)
-    }
 }
 
 impl<C: Connector + ?Sized> Connector for Arc<C> {
@@ -189,14 +170,5 @@ impl<C: Connector + ?Sized> Connector for Arc<C> {
 
     fn supports(&self, scheme: Scheme) -> bool {
         (**self).supports(scheme)
-    }
-
-    fn connect_signalling(
-        &self,
-        host: &HostPort,
-        addresses: Vec<SocketAddr>,
-        accepted: oneshot::Sender<()>,
-    ) -> Connecting {
-        (**self).connect_signalling(host, addresses, accepted)
     }
 }

@@ -2,6 +2,7 @@
 
 use super::identities::Identities;
 use crate::client::Client;
+use crate::client::internals::ClientInternals;
 use crate::client::reply::Reply;
 use crate::proto::replies::WhoAmIReply;
 use crate::proto::requests::AuthRequest;

@@ -7,14 +7,6 @@ use crate::proto::{Decode, DecodeError, Decoder, Stat};
 
 /// The names of a node's children. They share their memory, so that a recipe can read a long list
 /// and drop it at little cost.
-///
-/// ```no_run
-/// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
-/// let workers: znode::ChildNames = client.child_names("/workers").await?;
-/// println!("{:?}", workers.iter().next());
-/// # Ok(())
-/// # }
-/// ```
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ChildNames {
     /// The names, each followed by a slash. So the text is valid UTF-8 only if each name is.

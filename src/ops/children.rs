@@ -33,23 +33,6 @@ impl Client {
         })
     }
 
-    /// Returns the same as [`get_children`](Self::get_children) with fewer allocations. Only the
-    /// recipes use this.
-    ///
-    /// ```no_run
-    /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
-    /// println!("{} workers", client.child_names("/workers").await?.iter().count());
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    /// As [`get_children`](Self::get_children).
-    #[doc(hidden)]
-    pub fn child_names(&self, path: &str) -> Reply<ChildNames> {
-        self.list(OpCode::GetChildren, path, |call, reply| call.read(reply))
-    }
-
     /// Returns the names of a node's children, in no particular order, and the node's metadata.
     ///
     /// ```no_run
@@ -83,27 +66,6 @@ impl Client {
     pub fn get_children_watched(&self, path: &str) -> Reply<(Vec<String>, Stat, OneshotWatcher)> {
         self.list_watched(path, |call, reply| {
             let (children, stat) = decode(call, reply)?;
-            Ok((children, stat, call.watcher().oneshot()))
-        })
-    }
-
-    /// Returns the same as [`get_children_watched`](Self::get_children_watched) with fewer
-    /// allocations. Only the recipes use this.
-    ///
-    /// ```no_run
-    /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
-    /// let (workers, _, changed) = client.child_names_watched("/workers").await?;
-    /// println!("{} workers, then {}", workers.iter().len(), changed.await?);
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    /// As [`get_children_watched`](Self::get_children_watched).
-    #[doc(hidden)]
-    pub fn child_names_watched(&self, path: &str) -> Reply<(ChildNames, Stat, OneshotWatcher)> {
-        self.list_watched(path, |call, reply| {
-            let NamesWithStat(children, stat) = call.read(reply)?;
             Ok((children, stat, call.watcher().oneshot()))
         })
     }
@@ -170,4 +132,28 @@ pub(super) fn decode(call: &Call, reply: &Answer) -> Result<(Vec<String>, Stat),
 
 fn into_strings(names: Vec<Cow<'_, str>>) -> Vec<String> {
     names.into_iter().map(Cow::into_owned).collect()
+}
+
+/// Returns the same as [`get_children`](Client::get_children) with fewer allocations. Only the
+/// recipes use this.
+///
+/// # Errors
+/// As [`get_children`](Client::get_children).
+pub fn child_names(client: &Client, path: &str) -> Reply<ChildNames> {
+    client.list(OpCode::GetChildren, path, |call, reply| call.read(reply))
+}
+
+/// Returns the same as [`get_children_watched`](Client::get_children_watched) with fewer
+/// allocations.
+///
+/// # Errors
+/// As [`get_children_watched`](Client::get_children_watched).
+pub fn child_names_watched(
+    client: &Client,
+    path: &str,
+) -> Reply<(ChildNames, Stat, OneshotWatcher)> {
+    client.list_watched(path, |call, reply| {
+        let NamesWithStat(children, stat) = call.read(reply)?;
+        Ok((children, stat, call.watcher().oneshot()))
+    })
 }

@@ -40,28 +40,6 @@ impl Client {
         )
     }
 
-    /// Returns the same as [`get_data`](Self::get_data), but `None` if the data is null.
-    ///
-    /// # Errors
-    /// As [`get_data`](Self::get_data).
-    #[doc(hidden)]
-    pub fn get_nullable_data(&self, path: &str) -> Reply<(Option<Bytes>, Stat)> {
-        self.submit_at_path(
-            OpCode::GetData,
-            NAME,
-            path,
-            |path, out| out.put(&ReadRequest { path, watch: false }),
-            |call, reply| {
-                let DataReply { data, stat } = call.read(reply)?;
-                if data.is_none() {
-                    return Ok((None, stat));
-                }
-                let data = call.decoded(to_bytes(data, reply))?;
-                Ok((Some(data), stat))
-            },
-        )
-    }
-
     /// Returns the same as [`get_data`](Self::get_data), and sets a watch. The watch reports the
     /// next write of the data, or the deletion of the node.
     ///
@@ -138,4 +116,25 @@ pub(super) fn to_bytes(data: Option<&[u8]>, reply: &Answer) -> Bytes {
         Some(data) => Bytes::copy_from_slice(data),
         None => Bytes::new(),
     }
+}
+
+/// Returns the same as [`get_data`](Client::get_data), but `None` if the data is null.
+///
+/// # Errors
+/// As [`get_data`](Client::get_data).
+pub fn get_nullable_data(client: &Client, path: &str) -> Reply<(Option<Bytes>, Stat)> {
+    client.submit_at_path(
+        OpCode::GetData,
+        NAME,
+        path,
+        |path, out| out.put(&ReadRequest { path, watch: false }),
+        |call, reply| {
+            let DataReply { data, stat } = call.read(reply)?;
+            if data.is_none() {
+                return Ok((None, stat));
+            }
+            let data = call.decoded(to_bytes(data, reply))?;
+            Ok((Some(data), stat))
+        },
+    )
 }

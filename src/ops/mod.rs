@@ -37,10 +37,12 @@ mod submit;
 
 pub use auth::ClientInfo;
 pub use child_names::ChildNames;
+pub use children::{child_names, child_names_watched};
 pub use config::Reconfig;
 pub use create::Created;
+pub use data::get_nullable_data;
 pub use default_watch::DefaultWatch;
 pub use multi::size::{check_transaction, op_len};
-pub use multi::{Op, OpResult};
+pub use multi::{Op, OpResult, with_null_data};
 pub use multi_read::{ReadOp, ReadResult};
 pub use watch::AddWatchMode;

@@ -8,6 +8,7 @@ use super::create::{Created, acl_records, op_code, validate_create};
 use super::identities::Identities;
 use crate::client::Client;
 use crate::client::reply::{Call, Reply};
+use crate::error::with_advice;
 use crate::error::{Action, Error};
 use crate::proto::multi::{MultiOp, MultiResponse, MultiResult};
 use crate::proto::requests::{
@@ -120,17 +121,6 @@ impl Op {
     /// to exist. The client needs the READ permission on the node.
     pub fn check(path: impl Into<String>, version: impl Into<Version>) -> Self {
         Self { path: path.into(), verb: Verb::Check { version: version.into() } }
-    }
-
-    /// Replaces the data that the operation writes by null, which Java clients can tell from empty
-    /// data.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_null_data(mut self) -> Self {
-        if let Verb::Create { data, .. } | Verb::SetData { data, .. } = &mut self.verb {
-            *data = None;
-        }
-        self
     }
 
     /// Returns the path of the node that the operation is for.
@@ -307,8 +297,10 @@ fn op_error(call: &Call, index: usize, code: ErrorCode) -> Error {
     // Apache's leader knows no local session of a follower, and calls it expired. If a session has
     // really expired, its server closes the connection, and the client learns it.
     let error = if code == ErrorCode::SessionExpired && matches!(action, Action::CreateEphemeral) {
-        Error::rejected(call.op, ErrorCode::EphemeralOnLocalSession)
-            .with_advice("without local sessions, this session has just expired")
+        with_advice(
+            Error::rejected(call.op, ErrorCode::EphemeralOnLocalSession),
+            "without local sessions, this session has just expired",
+        )
     } else {
         Error::rejected(call.op, code)
     };
@@ -332,4 +324,14 @@ fn op_result(call: &Call, result: MultiResult<'_>) -> Result<OpResult, Error> {
             return Err(call.name(Error::unexpected(call.op, message.into())));
         }
     })
+}
+
+/// Replaces the data that the operation writes by null, which Java clients can tell from empty
+/// data.
+#[must_use]
+pub fn with_null_data(mut op: Op) -> Op {
+    if let Verb::Create { data, .. } | Verb::SetData { data, .. } = &mut op.verb {
+        *data = None;
+    }
+    op
 }

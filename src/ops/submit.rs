@@ -6,6 +6,7 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 use crate::client::Client;
+use crate::client::internals::ClientInternals;
 use crate::client::reply::{Call, DecodeFn, Reply};
 use crate::client::watcher::{Claim, OneshotWatcher, PendingWatcher, PersistentWatcher};
 use crate::error::Error;

@@ -91,7 +91,7 @@ impl Encode for Perms {
     }
 }
 
-record! {
+__record! {
     secret
     /// The identity in an access control entry. Both fields may be null on the wire. A server
     /// decodes such an identity, and refuses it when it checks the ACL.
@@ -104,7 +104,7 @@ record! {
     }
 }
 
-record! {
+__record! {
     /// One entry of an ACL on the wire.
     #[derive(Hash)]
     pub struct AclRecord<'a> {

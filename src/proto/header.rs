@@ -3,7 +3,14 @@
 use super::error_code::ErrorCode;
 use super::ids::{Xid, Zxid};
 
-record! {
+/// The maximum length of a message that either side accepts by default, in bytes. It is the default
+/// of `jute.maxbuffer`.
+///
+/// Apache's default is `0xfffff`, one byte less than a mebibyte. A message of exactly this length
+/// is accepted; after a longer one the connection is closed.
+pub const FRAME_LEN_MAX: usize = 0xf_ffff;
+
+__record! {
     /// The header of a request. The operation is a number, and not an [`OpCode`](super::OpCode),
     /// because a server also replies to requests with unknown operations.
     pub struct RequestHeader {
@@ -15,7 +22,7 @@ record! {
     }
 }
 
-record! {
+__record! {
     /// The header of a reply or of a notification.
     #[derive(Copy)]
     pub struct ReplyHeader {
@@ -35,7 +42,7 @@ impl ReplyHeader {
     pub const LEN: usize = 16;
 }
 
-record! {
+__record! {
     /// The header of each operation of a transaction, and of each result in the reply.
     pub struct MultiHeader {
         /// The code of the operation, or of the kind of result.

@@ -373,16 +373,17 @@ impl<T: Encode> Encode for Option<Vec<T>> {
 
 /// Declares a record, with functions that decode and encode its fields in the order written. If the
 /// declaration begins with `secret`, the record gets no `Debug` implementation.
+// A macro can only be exported from the root. Other packages use it as `__private::record`.
 #[macro_export]
 #[doc(hidden)]
-macro_rules! record {
+macro_rules! __record {
     ($(#[$meta:meta])* pub struct $name:ident<$lt:lifetime> {
         $($(#[$field_meta:meta])* pub $field:ident: $kind:ty,)*
     }) => {
         $(#[$meta])*
         #[derive(Debug, Clone, PartialEq, Eq)]
         pub struct $name<$lt> { $($(#[$field_meta])* pub $field: $kind,)* }
-        $crate::record!(@impl ($lt) ($name<$lt>) $($field: $kind,)*);
+        $crate::__record!(@impl ($lt) ($name<$lt>) $($field: $kind,)*);
     };
     (secret $(#[$meta:meta])* pub struct $name:ident<$lt:lifetime> {
         $($(#[$field_meta:meta])* pub $field:ident: $kind:ty,)*
@@ -390,7 +391,7 @@ macro_rules! record {
         $(#[$meta])*
         #[derive(Clone, PartialEq, Eq)]
         pub struct $name<$lt> { $($(#[$field_meta])* pub $field: $kind,)* }
-        $crate::record!(@impl ($lt) ($name<$lt>) $($field: $kind,)*);
+        $crate::__record!(@impl ($lt) ($name<$lt>) $($field: $kind,)*);
     };
     (packed $(#[$meta:meta])* pub struct $name:ident {
         $($(#[$field_meta:meta])* pub $field:ident: $kind:ty,)*
@@ -399,25 +400,25 @@ macro_rules! record {
         #[derive(Debug, Clone, PartialEq, Eq)]
         pub struct $name { $($(#[$field_meta])* pub $field: $kind,)* }
 
-        impl $crate::proto::Decode<'_> for $name {
-            const MIN_LEN: usize = 0 $(+ <$kind as $crate::proto::Decode<'_>>::MIN_LEN)*;
+        impl $crate::__private::proto::Decode<'_> for $name {
+            const MIN_LEN: usize = 0 $(+ <$kind as $crate::__private::proto::Decode<'_>>::MIN_LEN)*;
 
             #[inline]
             fn decode(
-                from: &mut $crate::proto::Decoder<'_>,
-            ) -> Result<Self, $crate::proto::DecodeError> {
-                let bytes: [u8; <Self as $crate::proto::Decode<'_>>::MIN_LEN] =
+                from: &mut $crate::__private::proto::Decoder<'_>,
+            ) -> Result<Self, $crate::__private::proto::DecodeError> {
+                let bytes: [u8; <Self as $crate::__private::proto::Decode<'_>>::MIN_LEN] =
                     from.array(stringify!($name))?;
                 let mut rest = &bytes[..];
-                Ok(Self { $($field: $crate::proto::Packed::unpack(&mut rest),)* })
+                Ok(Self { $($field: $crate::__private::proto::Packed::unpack(&mut rest),)* })
             }
         }
 
-        impl $crate::proto::Encode for $name {
+        impl $crate::__private::proto::Encode for $name {
             fn encode(&self, out: &mut Vec<u8>) {
-                let mut bytes = [0; <Self as $crate::proto::Decode<'_>>::MIN_LEN];
+                let mut bytes = [0; <Self as $crate::__private::proto::Decode<'_>>::MIN_LEN];
                 let rest = &mut bytes[..];
-                $(let rest = $crate::proto::Packed::pack(&self.$field, rest);)*
+                $(let rest = $crate::__private::proto::Packed::pack(&self.$field, rest);)*
                 debug_assert!(rest.is_empty());
                 out.extend_from_slice(&bytes);
             }
@@ -429,22 +430,22 @@ macro_rules! record {
         $(#[$meta])*
         #[derive(Debug, Clone, PartialEq, Eq)]
         pub struct $name { $($(#[$field_meta])* pub $field: $kind,)* }
-        $crate::record!(@impl ('a) ($name) $($field: $kind,)*);
+        $crate::__record!(@impl ('a) ($name) $($field: $kind,)*);
     };
     (@impl ($lt:lifetime) ($name:ty) $($field:ident: $kind:ty,)*) => {
-        impl<$lt> $crate::proto::Decode<$lt> for $name {
-            const MIN_LEN: usize = 0 $(+ <$kind as $crate::proto::Decode<$lt>>::MIN_LEN)*;
+        impl<$lt> $crate::__private::proto::Decode<$lt> for $name {
+            const MIN_LEN: usize = 0 $(+ <$kind as $crate::__private::proto::Decode<$lt>>::MIN_LEN)*;
 
             fn decode(
-                from: &mut $crate::proto::Decoder<$lt>,
-            ) -> Result<Self, $crate::proto::DecodeError> {
+                from: &mut $crate::__private::proto::Decoder<$lt>,
+            ) -> Result<Self, $crate::__private::proto::DecodeError> {
                 Ok(Self { $($field: from.read()?,)* })
             }
         }
 
-        impl<$lt> $crate::proto::Encode for $name {
+        impl<$lt> $crate::__private::proto::Encode for $name {
             fn encode(&self, out: &mut Vec<u8>) {
-                $($crate::proto::Encode::encode(&self.$field, out);)*
+                $($crate::__private::proto::Encode::encode(&self.$field, out);)*
             }
         }
     };

@@ -6,7 +6,7 @@ use super::acl::AclRecord;
 use super::ids::SessionId;
 use super::stat::Stat;
 
-record! {
+__record! {
     /// The body of the reply to `create`: the path of the new node. The path of a sequential node
     /// includes its number.
     pub struct PathReply<'a> {
@@ -15,7 +15,7 @@ record! {
     }
 }
 
-record! {
+__record! {
     /// The body of the reply to `sync`: the path of the request, even if it is null.
     pub struct SyncReply<'a> {
         /// The path of the request.
@@ -23,7 +23,7 @@ record! {
     }
 }
 
-record! {
+__record! {
     /// The body of the replies to `create2`, `createContainer` and `createTTL`.
     pub struct Create2Reply<'a> {
         /// The path of the new node. The path of a sequential node includes its number.
@@ -33,7 +33,7 @@ record! {
     }
 }
 
-record! {
+__record! {
     /// The body of the replies to `exists`, `setData` and `setACL`.
     pub struct StatReply {
         /// The metadata of the node after the operation.
@@ -41,7 +41,7 @@ record! {
     }
 }
 
-record! {
+__record! {
     /// The body of the replies to `getData` and `reconfig`.
     pub struct DataReply<'a> {
         /// The data, which may be null or empty.
@@ -51,7 +51,7 @@ record! {
     }
 }
 
-record! {
+__record! {
     /// The body of the reply to `getACL`.
     pub struct AclReply<'a> {
         /// The ACL.
@@ -61,7 +61,7 @@ record! {
     }
 }
 
-record! {
+__record! {
     /// The body of the replies to `getChildren`, with the names of the children, and to
     /// `getEphemerals`, with the paths of the nodes.
     pub struct NamesReply<'a> {
@@ -70,7 +70,7 @@ record! {
     }
 }
 
-record! {
+__record! {
     /// The body of the reply to `getChildren2`.
     pub struct Children2Reply<'a> {
         /// The names of the children, in no particular order.
@@ -80,7 +80,7 @@ record! {
     }
 }
 
-record! {
+__record! {
     /// The body of the reply to `getAllChildrenNumber`.
     pub struct CountReply {
         /// The number of nodes below the node.
@@ -88,7 +88,7 @@ record! {
     }
 }
 
-record! {
+__record! {
     /// The body of the reply to `addWatch`, and of the result of a failed operation in a
     /// transaction.
     pub struct ErrorReply {
@@ -97,7 +97,7 @@ record! {
     }
 }
 
-record! {
+__record! {
     /// One identity that a server has accepted for a connection.
     pub struct ClientInfoRecord<'a> {
         /// The scheme by which the client has proved the identity.
@@ -107,7 +107,7 @@ record! {
     }
 }
 
-record! {
+__record! {
     /// The body of the reply to `whoAmI`.
     pub struct WhoAmIReply<'a> {
         /// All identities of the connection.
@@ -115,7 +115,7 @@ record! {
     }
 }
 
-record! {
+__record! {
     /// The body of the transaction that opens a session. Only servers write it, but the tests read
     /// it, too.
     pub struct SessionRecord {

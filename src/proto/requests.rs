@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use super::acl::AclRecord;
 use super::ids::{Version, Zxid};
 
-record! {
+__record! {
     /// The body of the requests `create`, `create2` and `createContainer`.
     pub struct CreateRequest<'a> {
         /// The path of the node. If the node is sequential, the server appends its number.
@@ -19,7 +19,7 @@ record! {
     }
 }
 
-record! {
+__record! {
     /// The body of the request `createTTL`.
     pub struct CreateTtlRequest<'a> {
         /// The path of the node. If the node is sequential, the server appends its number.
@@ -35,7 +35,7 @@ record! {
     }
 }
 
-record! {
+__record! {
     /// The body of the request `delete`.
     pub struct DeleteRequest<'a> {
         /// The path of the node.
@@ -45,7 +45,7 @@ record! {
     }
 }
 
-record! {
+__record! {
     /// The body of the requests `exists`, `getData`, `getChildren` and `getChildren2`.
     pub struct ReadRequest<'a> {
         /// The path of the node.
@@ -55,7 +55,7 @@ record! {
     }
 }
 
-record! {
+__record! {
     /// The body of the request `setData`.
     pub struct SetDataRequest<'a> {
         /// The path of the node.
@@ -67,7 +67,7 @@ record! {
     }
 }
 
-record! {
+__record! {
     /// The body of the requests that contain only a path: `getACL`, `sync`, `getAllChildrenNumber`,
     /// and `getEphemerals`, for which the path is a prefix.
     pub struct PathRequest<'a> {
@@ -76,7 +76,7 @@ record! {
     }
 }
 
-record! {
+__record! {
     /// The body of the request `setACL`.
     pub struct SetAclRequest<'a> {
         /// The path of the node.
@@ -88,7 +88,7 @@ record! {
     }
 }
 
-record! {
+__record! {
     /// The body of the operation `check` in a transaction.
     pub struct CheckVersionRequest<'a> {
         /// The path of the node.
@@ -98,7 +98,7 @@ record! {
     }
 }
 
-record! {
+__record! {
     /// The body of the request `reconfig`.
     pub struct ReconfigRequest<'a> {
         /// The servers that join, separated by commas.
@@ -112,7 +112,7 @@ record! {
     }
 }
 
-record! {
+__record! {
     /// The body of the requests `checkWatches` and `removeWatches`.
     pub struct WatchesRequest<'a> {
         /// The path of the node.
@@ -123,7 +123,7 @@ record! {
     }
 }
 
-record! {
+__record! {
     /// The body of the request `deleteContainer`, which only servers use.
     pub struct DeleteContainerRequest<'a> {
         /// The path in UTF-8.
@@ -131,7 +131,7 @@ record! {
     }
 }
 
-record! {
+__record! {
     secret
     /// The body of the request `auth`, which adds an identity to a connection.
     pub struct AuthRequest<'a> {
@@ -144,7 +144,7 @@ record! {
     }
 }
 
-record! {
+__record! {
     /// The body of the request `setWatches`, which restores one-shot watches after a reconnect.
     pub struct SetWatchesRequest<'a> {
         /// The newest transaction that the client has seen. The server immediately reports changes
@@ -159,7 +159,7 @@ record! {
     }
 }
 
-record! {
+__record! {
     /// The body of the request `setWatches2`, which restores watches of all kinds after a
     /// reconnect.
     pub struct SetWatches2Request<'a> {
@@ -179,7 +179,7 @@ record! {
     }
 }
 
-record! {
+__record! {
     secret
     /// The body of the request `sasl` and of its reply: one message of a login.
     pub struct SaslRequest<'a> {
@@ -188,7 +188,7 @@ record! {
     }
 }
 
-record! {
+__record! {
     /// The body of the request `addWatch`.
     pub struct AddWatchRequest<'a> {
         /// The path of the node, which need not exist.

@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::ids::{SessionId, Version, Zxid};
 
-record! {
+__record! {
     packed
     /// The metadata of a node. Every read and most writes return it.
     ///

@@ -37,7 +37,7 @@ macro_rules! numbers {
     };
 }
 
-record! {
+__record! {
     /// The body of a notification, by which a server reports a watch event.
     pub struct WatcherEvent<'a> {
         /// The type of the event; see [`EventType`]. Servers may also send unknown numbers.

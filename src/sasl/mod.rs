@@ -6,11 +6,9 @@
 //! mechanisms.
 
 #[cfg(feature = "sasl")]
-#[doc(hidden)]
-pub mod challenge;
+pub(crate) mod challenge;
 #[cfg(feature = "sasl")]
-#[doc(hidden)]
-pub mod digest;
+pub(crate) mod digest;
 #[cfg(feature = "sasl")]
 mod digest_md5;
 

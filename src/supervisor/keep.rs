@@ -7,6 +7,7 @@ use std::sync::Weak;
 use super::task::report;
 use super::{Shared, SupervisorEvent};
 use crate::client::Client;
+use crate::client::internals::ClientInternals;
 use crate::error::refusals::Refusals;
 use crate::error::{Error, ErrorKind};
 

@@ -1,6 +1,7 @@
 //! Starts a supervisor before it has a session.
 
 use super::{Missed, Supervisor};
+use crate::client::internals::ClientInternals;
 use crate::connect::config::ConnectConfig;
 use crate::connect::options::ConnectOptions;
 use crate::error::Error;

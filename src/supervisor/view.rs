@@ -39,15 +39,6 @@ impl View {
     }
 }
 
-impl Client {
-    /// Returns a client with all settings of this one, for the session of `other`.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn in_session_of(&self, other: &Self) -> Self {
-        View::of(self).apply(other)
-    }
-}
-
 impl Supervisor {
     /// Returns a new handle to this supervisor, with `acl` as the default ACL. It applies to all
     /// nodes that are registered through the new handle, and to all nodes that the new handle's

@@ -5,6 +5,7 @@ use bytes::Bytes;
 
 use super::Supervisor;
 use crate::client::Client;
+use crate::client::internals::ClientInternals;
 use crate::error::ErrorKind;
 use crate::error::refusals::Refusals;
 use crate::framework::Watched;

@@ -92,25 +92,7 @@ pub struct StateChange {
 }
 
 /// A value that is informed of each change of a session's state; see
-/// [`Client::on_state_change`](crate::Client::on_state_change). Only the recipes use this.
-///
-/// ```no_run
-/// # fn example(client: znode::Client) {
-/// use std::sync::Arc;
-/// use znode::{Client, StateListener};
-///
-/// struct Printer(Client);
-///
-/// impl StateListener for Printer {
-///     fn state_changed(&self) {
-///         println!("{}", self.0.state());
-///     }
-/// }
-///
-/// let printer = Arc::new(Printer(client.clone()));
-/// client.on_state_change(&printer);
-/// # }
-/// ```
+/// `ClientInternals::on_state_change`.
 pub trait StateListener: Send + Sync {
     /// Handles a change of the state. The task of the session calls this, so it must not block.
     fn state_changed(&self);

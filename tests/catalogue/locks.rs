@@ -4,6 +4,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use futures::TryFutureExt;
+use znode::__private::ClientInternals;
 use znode::{Client, CreateMode, ErrorKind, Parents, Version};
 use znode_recipes::{
     CloseMode, ColdStandby, Guard, HotStandby, LeaderLatch, LeaderSelector, LockOptions, MultiLock,

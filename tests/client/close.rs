@@ -2,7 +2,7 @@
 
 use futures::StreamExt;
 use futures::future::join_all;
-use znode::proto::{ConnectResponse, ErrorCode, JutePut, OpCode};
+use znode::__private::proto::{ConnectResponse, ErrorCode, JutePut, OpCode};
 use znode::{
     AddWatchMode, ConnectOptions, CreateMode, ErrorKind, EventType, Outcome, SessionId, State,
     Supervisor,

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use znode::proto::{AclRecord, FRAME_LEN_MAX, Perms};
-use znode::proto::{OpCode, requests::CreateRequest};
+use znode::__private::proto::{AclRecord, FRAME_LEN_MAX, Perms};
+use znode::__private::proto::{OpCode, requests::CreateRequest};
 use znode::{ConnectOptions, CreateMode, ErrorKind, Outcome, SessionId};
 use znode_testing::{InstanceSpec, TestingServer};
 

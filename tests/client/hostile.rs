@@ -4,9 +4,9 @@
 use std::error::Error as _;
 use std::time::Duration;
 
-use znode::proto::multi::{MultiResponse, MultiResult};
-use znode::proto::replies::{Create2Reply, DataReply, PathReply};
-use znode::proto::{ErrorCode, JutePut, OpCode, ReplyHeader, Xid, Zxid};
+use znode::__private::proto::multi::{MultiResponse, MultiResult};
+use znode::__private::proto::replies::{Create2Reply, DataReply, PathReply};
+use znode::__private::proto::{ErrorCode, JutePut, OpCode, ReplyHeader, Xid, Zxid};
 use znode::sasl::{SaslConversation, SaslError, SaslMechanism, SaslStep};
 use znode::{
     Client, ConnectOptions, CreateMode, ErrorKind, EventType, HostPort, Op, Outcome, SessionId,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::sleep;
-use znode::proto::{ErrorCode, OpCode};
+use znode::__private::proto::{ErrorCode, OpCode};
 use znode::{
     Acl, AddWatchMode, ConnectOptions, CreateMode, ErrorKind, EventType, Outcome, Parents, Perms,
     Supervisor, Version, WatchUpdate, WatcherType,

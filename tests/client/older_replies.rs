@@ -1,12 +1,12 @@
 //! Replies as Apache's servers send them, but ours does not: refusals that overtake earlier
 //! replies, results without metadata, and events of servers that keep one watch for a path.
 
-use znode::proto::multi::{MultiOp, MultiRequest, MultiResponse, MultiResult};
-use znode::proto::replies::{
+use znode::__private::proto::multi::{MultiOp, MultiRequest, MultiResponse, MultiResult};
+use znode::__private::proto::replies::{
     Children2Reply, Create2Reply, DataReply, NamesReply, PathReply, StatReply,
 };
-use znode::proto::requests::{CreateRequest, SetWatches2Request, SetWatchesRequest};
-use znode::proto::{ConnectResponse, Decoder, ErrorCode, JutePut, OpCode};
+use znode::__private::proto::requests::{CreateRequest, SetWatches2Request, SetWatchesRequest};
+use znode::__private::proto::{ConnectResponse, Decoder, ErrorCode, JutePut, OpCode};
 use znode::{
     AddWatchMode, Client, CreateMode, Error, ErrorKind, EventType, OneshotWatcher, Op, OpResult,
     Outcome, PersistentWatcher, SessionId, Stat, Version, WatchUpdate, WatcherType, Zxid,

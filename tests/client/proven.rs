@@ -1,9 +1,9 @@
 //! Writes whose reply is lost. The client finds out whether they have taken effect, and repeats
 //! them if not. If it cannot find out, it reports an unknown outcome.
 
+use znode::__private::proto::replies::{DataReply, PathReply};
+use znode::__private::proto::{ErrorCode, OpCode};
 use znode::__private::read_after_sync;
-use znode::proto::replies::{DataReply, PathReply};
-use znode::proto::{ErrorCode, OpCode};
 use znode::{
     Client, ConnectOptions, CreateMode, ErrorKind, Op, Outcome, SessionId, Stat, Version, path,
 };

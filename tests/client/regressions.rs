@@ -6,9 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
-use znode::proto::replies::{DataReply, StatReply};
-use znode::proto::requests::{SetWatches2Request, SetWatchesRequest};
-use znode::proto::{Decoder, ErrorCode, JutePut, OpCode, ReplyHeader, WatcherEvent, Xid, Zxid};
+use znode::__private::proto::replies::{DataReply, StatReply};
+use znode::__private::proto::requests::{SetWatches2Request, SetWatchesRequest};
+use znode::__private::proto::{
+    Decoder, ErrorCode, JutePut, OpCode, ReplyHeader, WatcherEvent, Xid, Zxid,
+};
 use znode::{
     AddWatchMode, Client, ConnectOptions, Connecting, Connector, CreateMode, ErrorKind, EventType,
     HostPort, Outcome, SessionId, Stat, State, TcpConnector, Version, WatchUpdate,

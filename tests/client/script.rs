@@ -8,7 +8,7 @@ use std::io;
 use futures::FutureExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::sync::mpsc;
-use znode::proto::{
+use znode::__private::proto::{
     ConnectRequest, ConnectResponse, Decoder, Encode, ErrorCode, JutePut, OpCode, ReplyHeader,
     RequestHeader, WatcherEvent, Xid,
 };

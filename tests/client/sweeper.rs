@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use tracing::level_filters::LevelFilter;
-use znode::__private::{CleanupOp, OrphanNode, Ownership, Witness};
+use znode::__private::{CleanupOp, OrphanNode, Ownership, Reservation, Witness};
 use znode::proto::OpCode;
-use znode::{Acl, Client, CreateMode, Op, Perms, Reservation, Version};
+use znode::{Acl, Client, CreateMode, Op, Perms, Version};
 use znode_testing::TestingServer;
 use znode_tests::support::{Capture, connect_wired, soon};
 

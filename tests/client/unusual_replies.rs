@@ -1,8 +1,8 @@
 //! Replies that servers rarely send, and results that do not fit their request.
 
-use znode::proto::multi::{MultiResponse, MultiResult};
-use znode::proto::replies::NamesReply;
-use znode::proto::{ErrorCode, OpCode};
+use znode::__private::proto::multi::{MultiResponse, MultiResult};
+use znode::__private::proto::replies::NamesReply;
+use znode::__private::proto::{ErrorCode, OpCode};
 use znode::{CreateMode, ErrorKind, Op, Outcome, ReadOp, Stat, Version};
 use znode_tests::support::spawn;
 

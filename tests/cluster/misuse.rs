@@ -6,8 +6,8 @@ use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
 use futures::FutureExt;
+use znode::__private::proto::SessionId;
 use znode::Client;
-use znode::proto::SessionId;
 use znode_testing::{ClusterSpec, InstanceSpec, Role, TestingCluster, TestingServer};
 
 use super::soon;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 use tokio::net::TcpStream;
-use znode::proto::ErrorCode;
+use znode::__private::proto::ErrorCode;
 use znode::{Client, ConnectOptions, CreateMode, ErrorKind, Reconfig};
 use znode_testing::{ClusterSpec, InstanceSpec, Role, TestingCluster};
 use znode_tests::support::{ignore_stalls, reserved_address, spawn};

@@ -41,7 +41,10 @@ fn copy_of(revision: &str) -> TempDir {
 /// Starts a server on a copy. Sets its wall clock, and that of the recipes on this thread.
 #[expect(clippy::disallowed_methods, reason = "the replaced wall clock begins at this instant")]
 async fn start_on(copy: &TempDir) -> TestingServer {
-    znode::task::replace_wall_clock(Some((after_all_releases(), tokio::time::Instant::now())));
+    znode::__private::task::replace_wall_clock(Some((
+        after_all_releases(),
+        tokio::time::Instant::now(),
+    )));
     let spec = InstanceSpec::new().data_dir(copy.path()).started_at(after_all_releases());
     TestingServer::start_with(spec).await.unwrap()
 }

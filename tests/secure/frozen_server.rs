@@ -5,6 +5,7 @@ use std::fs;
 use futures::StreamExt;
 use tempfile::TempDir;
 use tokio::time::timeout;
+use znode::__private::server_status;
 use znode::{ConnectOptions, ConnectString, State, TlsOptions, Version};
 use znode_tests::support::pki::{Authority, Validity};
 use znode_tests::support::{ApacheEnsemble, GUARD, soon};
@@ -38,7 +39,7 @@ async fn frozen_follower_is_left_long_before_the_connection_times_out() {
     for servers in [plain, secure] {
         let hosts = servers.parse::<ConnectString>().unwrap().hosts().to_vec();
         for (at, host) in hosts.iter().enumerate() {
-            let status = soon(options.server_status(host)).await.unwrap();
+            let status = soon(server_status(&options, host)).await.unwrap();
             follower = follower.or(status.contains("Mode: follower").then_some(at));
         }
         let near = options.clone().nearest_first([hosts[follower.unwrap()].clone()]);

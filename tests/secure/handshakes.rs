@@ -9,8 +9,9 @@ use std::{env, fs, thread};
 
 use rustls::{HandshakeKind, ServerConfig, ServerConnection, StreamOwned};
 use tokio::io::AsyncReadExt;
-use znode::tls_store::read_identity;
-use znode::{Connector, HostPort, Scheme, TlsConnector, TlsOptions, tls_provider};
+use znode::__private::tls_provider;
+use znode::__private::tls_store::read_identity;
+use znode::{Connector, HostPort, Scheme, TlsConnector, TlsOptions};
 use znode_tests::support::pki::{Authority, Identity, Validity};
 
 use crate::fixture::{Files, soon};

@@ -5,7 +5,7 @@ use std::fmt::{Debug, Write};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use znode::proto::JutePut;
+use znode::__private::proto::JutePut;
 use znode::{Acl, ConnectOptions, CreateMode, DigestMd5, Perms, Secret, SessionTicket, TlsOptions};
 use znode_testing::{Config, InstanceSpec, ServerTls, TestingServer};
 
@@ -141,7 +141,7 @@ async fn our_server_does_not_print_secrets() {
 
 #[test]
 fn debug_output_of_a_request_does_not_contain_its_credentials() {
-    use znode::session::{Input, Request, WatchEffect};
+    use znode::__private::session::{Input, Request, WatchEffect};
 
     let mut body = Vec::new();
     body.put_string("planted-identity");

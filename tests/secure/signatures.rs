@@ -14,7 +14,8 @@ use rustls::{
     SupportedProtocolVersion,
 };
 use tokio::sync::oneshot;
-use znode::{ConnectOptions, ErrorKind, TlsOptions, tls_provider};
+use znode::__private::tls_provider;
+use znode::{ConnectOptions, ErrorKind, TlsOptions};
 use znode_tests::support::Addresses;
 use znode_tests::support::pki::{Authority, Identity, Validity};
 

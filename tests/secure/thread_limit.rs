@@ -8,6 +8,7 @@ use futures::executor::block_on;
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
+use znode::__private::ClientInternals;
 use znode::{ConnectOptions, KeyStore, Supervisor, TlsOptions};
 use znode_testing::{InstanceSpec, ServerTls, TestingServer};
 use znode_tests::support::pki::{Authority, Validity};

@@ -193,7 +193,7 @@ async fn client_certificates_are_verified_on_each_connection() {
             .client_certificates(auth, authority.pem.as_str());
         let server = TestingServer::start_with(InstanceSpec::new().tls(tls)).await.unwrap();
         let address = server.secure_address().unwrap();
-        let provider = znode::tls_provider::choose().unwrap();
+        let provider = znode::__private::tls_provider::choose().unwrap();
         let key = PrivateKeyDer::from_pem_slice(us.key.as_bytes()).unwrap();
         let config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
@@ -313,7 +313,7 @@ async fn a_rustls_configuration_can_be_used() {
     let fixture = Fixture::start().await;
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(fixture.authority.pem.as_bytes()).unwrap()).unwrap();
-    let provider = znode::tls_provider::choose().unwrap();
+    let provider = znode::__private::tls_provider::choose().unwrap();
     let config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS12])
         .unwrap()

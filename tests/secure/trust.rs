@@ -10,10 +10,10 @@ use rcgen::{
 use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{CertificateError, Error, RootCertStore};
-use znode::tls_provider;
-use znode::tls_store::{read_identity, read_trusted};
-use znode::tls_trust::Trust;
-use znode::tls_verifier::Verifier;
+use znode::__private::tls_provider;
+use znode::__private::tls_store::{read_identity, read_trusted};
+use znode::__private::tls_trust::Trust;
+use znode::__private::tls_verifier::Verifier;
 
 use crate::key_stores::{PASSWORD, file};
 

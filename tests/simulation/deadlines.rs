@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use znode::Random;
+use znode::__private::Random;
 use znode::{Client, ConnectOptions, CreateMode, HostPort, Version};
 use znode_recipes::{Guard, LockOptions, Mutex};
 use znode_testing::{ClusterSpec, Fault, Faults, InstanceSpec, World};

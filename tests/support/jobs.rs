@@ -6,7 +6,7 @@ use std::pin::pin;
 
 use futures::FutureExt;
 use futures::channel::oneshot;
-use znode::task::{VirtualClock, replace_wall_clock};
+use znode::__private::task::{VirtualClock, replace_wall_clock};
 use znode_recipes::{PeriodicJob, RecipeError};
 
 /// Runs a job until this instance has finished one period.

@@ -3,11 +3,11 @@
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use znode::SessionId;
-use znode::proto::{
+use znode::__private::proto::{
     ConnectRequest, ConnectResponse, Decoder, Encode, ErrorCode, JutePut, OpCode, ReplyHeader,
     RequestHeader, Xid, Zxid,
 };
+use znode::SessionId;
 
 use super::soon;
 

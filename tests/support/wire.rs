@@ -11,9 +11,9 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf};
 use tokio::sync::watch;
 use tokio::time::sleep;
-use znode::proto::multi::MultiRequest;
-use znode::proto::requests::ReadRequest;
-use znode::proto::{
+use znode::__private::proto::multi::MultiRequest;
+use znode::__private::proto::requests::ReadRequest;
+use znode::__private::proto::{
     ConnectRequest, Decoder, ErrorCode, JutePut, OpCode, ReplyHeader, RequestHeader, Xid, Zxid,
 };
 use znode::{Connecting, Connector, HostPort, SessionId, TcpConnector, Transport};

@@ -1,8 +1,8 @@
 //! Replies of a faulty server to transactions that it has executed.
 
-use znode::proto::multi::{MultiResponse, MultiResult};
-use znode::proto::replies::Create2Reply;
-use znode::proto::{Decoder, JutePut, ReplyHeader, Stat};
+use znode::__private::proto::multi::{MultiResponse, MultiResult};
+use znode::__private::proto::replies::Create2Reply;
+use znode::__private::proto::{Decoder, JutePut, ReplyHeader, Stat};
 
 /// What is wrong with the results of a successful transaction.
 #[derive(Debug, Clone)]

@@ -4,17 +4,17 @@
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 
-use znode::proto::multi::{MultiRequest, MultiResponse};
-use znode::proto::replies::{
+use znode::__private::proto::multi::{MultiRequest, MultiResponse};
+use znode::__private::proto::replies::{
     AclReply, Children2Reply, CountReply, Create2Reply, DataReply, ErrorReply, NamesReply,
     PathReply, StatReply, SyncReply, WhoAmIReply,
 };
-use znode::proto::requests::{
+use znode::__private::proto::requests::{
     AddWatchRequest, AuthRequest, CheckVersionRequest, CreateRequest, CreateTtlRequest,
     DeleteContainerRequest, DeleteRequest, PathRequest, ReadRequest, ReconfigRequest, SaslRequest,
     SetAclRequest, SetDataRequest, SetWatches2Request, SetWatchesRequest, WatchesRequest,
 };
-use znode::proto::{
+use znode::__private::proto::{
     ConnectRequest, ConnectResponse, Decode, DecodeError, Decoder, Encode, ErrorCode, OpCode,
     ReplyHeader, RequestHeader, WatcherEvent, Xid,
 };

@@ -4,7 +4,7 @@
 //! with our codec. Each frame is checked twice: after decoding, it must match the comment above it,
 //! and after encoding it again, its bytes must be the same.
 
-use znode::proto::{ErrorCode, Xid};
+use znode::__private::proto::{ErrorCode, Xid};
 
 use crate::frames::{Conversation, Reading};
 

@@ -3,17 +3,17 @@
 
 use std::fmt::{Display, Write as _};
 
-use znode::proto::multi::{MultiOp, MultiRequest, MultiResponse, MultiResult};
-use znode::proto::replies::{
+use znode::__private::proto::multi::{MultiOp, MultiRequest, MultiResponse, MultiResult};
+use znode::__private::proto::replies::{
     AclReply, Children2Reply, CountReply, Create2Reply, DataReply, ErrorReply, NamesReply,
     PathReply, StatReply, SyncReply, WhoAmIReply,
 };
-use znode::proto::requests::{
+use znode::__private::proto::requests::{
     AddWatchRequest, AuthRequest, CheckVersionRequest, CreateRequest, CreateTtlRequest,
     DeleteContainerRequest, DeleteRequest, PathRequest, ReadRequest, ReconfigRequest, SaslRequest,
     SetAclRequest, SetDataRequest, SetWatches2Request, SetWatchesRequest, WatchesRequest,
 };
-use znode::proto::{
+use znode::__private::proto::{
     AclRecord, ConnectRequest, ConnectResponse, ErrorCode, OpCode, ReplyHeader, RequestHeader,
     SessionId, Stat, WatcherEvent, Xid,
 };

@@ -6,17 +6,17 @@ use std::borrow::Cow;
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
-use znode::proto::multi::{MultiOp, MultiRequest, MultiResponse, MultiResult};
-use znode::proto::replies::{
+use znode::__private::proto::multi::{MultiOp, MultiRequest, MultiResponse, MultiResult};
+use znode::__private::proto::replies::{
     AclReply, Children2Reply, ClientInfoRecord, CountReply, Create2Reply, DataReply, ErrorReply,
     NamesReply, PathReply, StatReply, SyncReply, WhoAmIReply,
 };
-use znode::proto::requests::{
+use znode::__private::proto::requests::{
     AddWatchRequest, AuthRequest, CheckVersionRequest, CreateRequest, CreateTtlRequest,
     DeleteContainerRequest, DeleteRequest, PathRequest, ReadRequest, ReconfigRequest, SaslRequest,
     SetAclRequest, SetDataRequest, SetWatches2Request, SetWatchesRequest, WatchesRequest,
 };
-use znode::proto::{
+use znode::__private::proto::{
     AclRecord, ConnectRequest, ConnectResponse, Decoder, Encode, ErrorCode, IdRecord, JutePut,
     MultiHeader, OpCode, Perms, ReplyHeader, RequestHeader, SessionId, Stat, Version, WatcherEvent,
     Xid, Zxid,

@@ -4,6 +4,7 @@ use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
 use serde_json::json;
+use znode::__private::check_secrets;
 
 use crate::ensembles::Settings;
 use crate::failure::{Failure, exit_code, for_users, report};
@@ -42,7 +43,7 @@ impl Check {
         let ensemble = settings.ensemble();
         let options = settings.options();
         // An unusable secret is reported before the check, which would blame a server for it.
-        options.check_secrets()?;
+        check_secrets(&options)?;
 
         // Cron sends a mail for each message, so scripts get none.
         if io::stderr().is_terminal() {

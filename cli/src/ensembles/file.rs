@@ -1,7 +1,7 @@
 //! Parses the file `ensembles.toml`, and says what is wrong with it.
 
 use toml::{Table, Value};
-use znode::config_values::{ConfigValues, Kind, SETTINGS, shown_key};
+use znode::__private::config_values::{ConfigValues, Kind, SETTINGS, shown_key};
 
 use crate::lines::{NOT_UTF_8, foreign_encoding};
 

@@ -14,8 +14,9 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use znode::config_values::{CONNECT, CONNECT_TIMEOUT, ConfigValues};
-use znode::limited_file::read_at_most;
+use znode::__private::config_values::{CONNECT, CONNECT_TIMEOUT, ConfigValues};
+use znode::__private::limited_file::read_at_most;
+use znode::__private::{config_from_values, ensemble_of, values_of};
 use znode::{Client, ConnectConfig, ConnectOptions, ConnectString, Secret};
 
 use self::file::{decode, section};
@@ -119,7 +120,7 @@ impl Settings {
             warn_of_plain_credentials(&config);
         }
 
-        let connect_timeout = args.connect_timeout.or(config.values().duration(CONNECT_TIMEOUT));
+        let connect_timeout = args.connect_timeout.or(values_of(&config).duration(CONNECT_TIMEOUT));
         Ok(Self { args: args.clone(), config, options: OnceLock::new(), file, connect_timeout })
     }
 
@@ -139,7 +140,7 @@ impl Settings {
         // Beside ZNODE_CONNECT, credentials belong to that ensemble, even if another one is named.
         let has_servers = values.contains(CONNECT);
         if has_servers && args.ensemble.is_none() {
-            return ConnectConfig::from_values(values).map_err(Failure::usage);
+            return config_from_values(values).map_err(Failure::usage);
         }
 
         let name = args.ensemble.as_deref().unwrap_or(DEFAULT);
@@ -185,7 +186,7 @@ impl Settings {
             )));
         }
 
-        let config = ConnectConfig::from_values(values).map_err(invalid)?;
+        let config = config_from_values(values).map_err(invalid)?;
         Ok(config.relative_to(path.parent().unwrap_or(Path::new(""))))
     }
 
@@ -202,7 +203,7 @@ impl Settings {
 
     /// Returns the servers and the chroot, as they are written in the connect string.
     pub(crate) fn ensemble(&self) -> &ConnectString {
-        self.config.ensemble()
+        ensemble_of(&self.config)
     }
 
     /// Returns how long to wait for a server, if the user has set this.
@@ -214,7 +215,7 @@ impl Settings {
     /// Returns the session timeout, if a setting names one.
     #[cfg(unix)]
     pub(crate) fn session_timeout(&self) -> Option<Duration> {
-        self.config.values().duration(znode::config_values::SESSION_TIMEOUT)
+        values_of(&self.config).duration(znode::__private::config_values::SESSION_TIMEOUT)
     }
 
     /// Returns the options for a session, with the credentials of the ensemble.
@@ -287,7 +288,7 @@ mod tests {
     fn config_file_has_a_section_for_each_ensemble() {
         let prod = section(FILE, "prod").unwrap();
         assert!(prod.has_secret());
-        assert_eq!(ConnectConfig::from_values(prod).unwrap().ensemble().chroot().as_str(), "/app");
+        assert_eq!(ensemble_of(&config_from_values(prod).unwrap()).chroot().as_str(), "/app");
         let secure = section(FILE, "secure").unwrap();
         assert_eq!(secure.settings().collect::<Vec<_>>(), ["connect", "tls_common_name"]);
     }
@@ -313,7 +314,7 @@ mod tests {
     #[test]
     fn help_and_manual_name_every_setting() {
         let manual = std::fs::read_to_string("../docs/configuration.md").unwrap();
-        for (setting, _) in znode::config_values::SETTINGS {
+        for (setting, _) in znode::__private::config_values::SETTINGS {
             assert!(SETTINGS_HELP.contains(&format!("\n  {setting} = ")), "{setting}");
             assert!(manual.contains(&format!("`{setting}`")), "{setting}");
         }

@@ -3,8 +3,8 @@
 
 use std::env;
 
-use znode::__private::{begins_with_scheme, parse_later_list};
-use znode::config_values::{AUTH, SASL_PASSWORD};
+use znode::__private::config_values::{AUTH, SASL_PASSWORD};
+use znode::__private::{begins_with_scheme, ensemble_of, parse_later_list, values_of};
 use znode::{ConnectConfig, ConnectString, Scheme};
 
 use crate::failure::report;
@@ -36,11 +36,11 @@ pub(super) fn servers_of_environment() -> Option<ConnectString> {
 /// Warns if the environment is set up for TLS, but `--connect` sends its credentials without.
 pub(super) fn warn_of_plain_credentials(config: &ConnectConfig) {
     let expects_tls = servers_of_environment().is_some_and(|known| has_scheme(&known, Scheme::Tls));
-    if !expects_tls || !has_scheme(config.ensemble(), Scheme::Tcp) {
+    if !expects_tls || !has_scheme(ensemble_of(config), Scheme::Tcp) {
         return;
     }
 
-    let values = config.values();
+    let values = values_of(config);
     if let Some(setting) = [AUTH, SASL_PASSWORD].into_iter().find(|name| values.contains(name)) {
         report(&format!(
             "warning: ZNODE_CONNECT uses TLS, but --connect does not, so the login with {} goes \

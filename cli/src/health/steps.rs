@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::{join, join_all, maybe_done, try_join_all};
 use tokio::time::timeout;
-use znode::__private::connect_timeout;
+use znode::__private::{connect_timeout, server_status};
 use znode::{
     Client, ConnectOptions, ConnectString, CreateMode, ErrorKind, OneshotWatcher, Version,
 };
@@ -43,7 +43,7 @@ pub(crate) async fn examine(
 ) -> Vec<Report> {
     let hosts = ensemble.hosts();
     let statuses = hosts.iter().map(async |host| {
-        Status::parse(&timeout(step_timeout, options.server_status(host)).await.ok()?.ok()?)
+        Status::parse(&timeout(step_timeout, server_status(&options, host)).await.ok()?.ok()?)
     });
     let mut statuses = pin!(maybe_done(join_all(statuses)));
     let _ = timeout(STATUS_HEAD_START, &mut statuses).await;

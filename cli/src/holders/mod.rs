@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use futures::future::{try_join_all, try_join3};
 use znode::{Client, Error, ErrorKind, Stat, TreeNode, Zxid, path};
+use znode_recipes::__private::inspect::{self, Recipe};
 use znode_recipes::Mode;
-use znode_recipes::inspect::{self, Recipe};
 
 /// The children of a semaphore: its leases, the mutex that guards them, and the mutex for requests
 /// for several leases.

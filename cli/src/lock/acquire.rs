@@ -9,6 +9,7 @@ use futures::future::OptionFuture;
 use tokio::task::spawn_blocking;
 use tokio::time::{Sleep, sleep};
 use znode::{Client, ErrorKind, Moment, State};
+use znode_recipes::__private::keep_overdue_node;
 use znode_recipes::{Guard, LeaderLatch, LockError, LockOptions, Mutex, Semaphore};
 
 use super::clock::now;
@@ -141,7 +142,7 @@ impl Job<'_> {
     async fn contend(&self, client: &Client, waits: bool) -> Result<Option<Guard>, LockError> {
         let id = self.run.id.clone().unwrap_or_else(default_id);
         // An overdue guard keeps its node, because the command may still be ending.
-        let options = LockOptions::new().strict().keep_overdue_node().data(&id);
+        let options = keep_overdue_node(LockOptions::new().strict()).data(&id);
 
         match self.kind {
             Kind::Mutex => {

@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
-use znode::__private::Backoff;
-use znode::Random;
+use znode::__private::{Backoff, Random};
 
 use super::Job;
 use super::acquire::{ATTEMPT_MIN, Acquired, Attempts};

@@ -72,7 +72,7 @@ impl Answer {
 /// value as JSON.
 fn stat_fields(stat: &Stat) -> [(&'static str, (String, Value)); 11] {
     let hex = |text: String| (text.clone(), json!(text));
-    let time = |ms: i64| (znode::utc::java(ms), json!(ms));
+    let time = |ms: i64| (znode::__private::utc::java(ms), json!(ms));
     let number = |number: i32| (number.to_string(), json!(number));
     [
         ("cZxid", hex(stat.czxid.to_string())),

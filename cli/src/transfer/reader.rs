@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use futures::future::{OptionFuture, join, join_all};
+use znode::__private::{get_nullable_data, sequence_counter};
 use znode::{Acl, Client, CreateMode, ErrorKind, TreeNode, Walk};
 
 use super::{BATCH_NODES_MAX, READ_BYTES_MAX, if_exists};
@@ -104,7 +105,7 @@ impl<'a> Reader<'a> {
         has_numbers: bool,
     ) -> Result<Option<NodeRecord>, Failure> {
         let client = self.client;
-        let data = client.retry_idempotent(|| client.get_nullable_data(path));
+        let data = client.retry_idempotent(|| get_nullable_data(&client, path));
         let acl = self.with_acls.then(|| client.retry_idempotent(|| client.get_acl(path)));
         let (data, acl) = join(data, OptionFuture::from(acl)).await;
         let data = if_exists(data)?;
@@ -117,7 +118,7 @@ impl<'a> Reader<'a> {
 
         let has_lost_children = stat.cversion != stat.num_children;
         let needs_counter = has_numbers || has_lost_children || self.with_all_counters;
-        let sequence_counter = needs_counter.then(|| stat.sequence_counter());
+        let sequence_counter = needs_counter.then(|| sequence_counter(&stat));
         Ok(Some(NodeRecord { path, data, acl, mode: CreateMode::Persistent, sequence_counter }))
     }
 }

@@ -13,7 +13,7 @@
 use std::mem;
 
 use futures::future::try_join_all;
-use znode::__private::op_len;
+use znode::__private::{advance_sequence, op_len, sequence_counter, with_null_data};
 use znode::{Acl, ErrorKind, Op, Outcome, Version};
 
 use super::preflight::conflict;
@@ -137,7 +137,7 @@ impl<'a> Restore<'a> {
         let (acl, current_counter) = match &entry.state {
             State::Missing => (self.create(&path, entry).await?, 0),
             State::Exists(found) => {
-                (self.update(&path, entry, found).await?, found.stat.sequence_counter())
+                (self.update(&path, entry, found).await?, sequence_counter(&found.stat))
             }
             State::Unreadable => {
                 self.tally.unchanged += 1;
@@ -167,7 +167,7 @@ impl<'a> Restore<'a> {
         if is_too_long || self.creates_len + len > WRITE_BYTES_MAX {
             self.commit().await?;
         }
-        self.creates.push(if record.data.is_some() { create } else { create.with_null_data() });
+        self.creates.push(if record.data.is_some() { create } else { with_null_data(create) });
         self.creates_len += len;
 
         if is_too_long {
@@ -266,7 +266,7 @@ impl<'a> Restore<'a> {
         let client = self.job.client;
         match &record.data {
             Some(data) => _ = client.set_data(path, data, version).await?,
-            None => _ = client.multi([Op::set_data(path, "", version).with_null_data()]).await?,
+            None => _ = client.multi([with_null_data(Op::set_data(path, "", version))]).await?,
         }
         Ok(())
     }
@@ -291,7 +291,7 @@ impl<'a> Restore<'a> {
         let Some(counter) = &node.counter else { return Ok(()) };
         let mut refusal = None;
         if let Some(target) = counter.target().filter(|_| !node.is_unreadable) {
-            match self.job.client.advance_sequence(&node.path, target).await {
+            match advance_sequence(&self.job.client, &node.path, target).await {
                 Err(error) if error.outcome() == Outcome::Rejected => {
                     refusal = Some(error.kind().to_string());
                 }

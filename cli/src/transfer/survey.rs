@@ -2,6 +2,7 @@
 
 use futures::future::join_all;
 use tokio::task::yield_now;
+use znode::__private::get_nullable_data;
 use znode::{Acl, Error, ErrorKind, Stat};
 
 use super::spool::Records;
@@ -144,7 +145,7 @@ impl<'a> Survey<'a> {
         // Data of another length is not read, because it may be far larger than the batch.
         let has_other_len = usize::try_from(stat.data_length) != Ok(wanted.bytes().len());
         if !has_other_len {
-            let read = client.retry_idempotent(|| client.get_nullable_data(&path)).await;
+            let read = client.retry_idempotent(|| get_nullable_data(&client, &path)).await;
             if is_denied(&read) {
                 return Ok(State::Unreadable);
             }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use nix::pty::openpty;
 use tokio::process::Child;
 use tokio::time::{Instant, sleep};
-use znode::Random;
+use znode::__private::Random;
 use znode_recipes::Mutex;
 use znode_testing::FaultProxy;
 use znode_tests::support::{given_seed, scale, scaled, send_signal, size};

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
+use znode::__private::get_nullable_data;
 use znode::Acl;
 use znode_testing::{ClientAuth, InstanceSpec, ServerTls, TestingServer};
 use znode_tests::support::after_all_releases;
@@ -77,7 +78,10 @@ async fn null_data_and_the_counter_in_exports_of_released_revisions_are_restored
         let file = test_file(&format!("released/stored/{revision}/export-numbered.jsonl"));
         let fixture = Fixture::start().await;
         fixture.run_with(&["import", "/copy"], &fs::read(file).unwrap()).await.text();
-        assert_eq!(soon(fixture.client().await.get_nullable_data("/copy")).await.unwrap().0, None);
+        assert_eq!(
+            soon(get_nullable_data(&fixture.client().await, "/copy")).await.unwrap().0,
+            None
+        );
         assert_eq!(fixture.ok(&["create", "-s", "/copy/job-"]).await, "/copy/job-0000000008\n");
     }
 }

@@ -4,6 +4,7 @@ use std::process::Stdio;
 
 use serde_json::json;
 use tokio::io::AsyncWriteExt as _;
+use znode::__private::{get_nullable_data, with_null_data};
 use znode::{Acl, ConnectOptions, CreateMode, Op, Version};
 use znode_testing::InstanceSpec;
 use znode_tests::support::longest_transaction;
@@ -144,14 +145,14 @@ async fn largest_node_that_the_server_allows_is_restored_and_a_larger_one_refuse
 async fn null_data_is_restored_but_matches_empty_data_of_older_files() {
     let fixture = Fixture::start().await;
     let client = fixture.client().await;
-    let null = Op::create("/a", "", CreateMode::Persistent).with_null_data();
+    let null = with_null_data(Op::create("/a", "", CreateMode::Persistent));
     soon(client.multi([null])).await.unwrap();
     let exported = fixture.run(&["export", "/a"]).await;
     assert!(exported.text().contains(r#""data":null"#), "{exported:?}");
     fixture.ok(&["create", "/b"]).await;
     assert_eq!(fixture.run(&["diff", "/a", "/b"]).await.out, b"~ / (data)\n");
     fixture.run_with(&["import", "--overwrite", "/b"], &exported.out).await.text();
-    assert_eq!(soon(client.get_nullable_data("/b")).await.unwrap().0, None);
+    assert_eq!(soon(get_nullable_data(&client, "/b")).await.unwrap().0, None);
     fixture.run_with(&["diff", "/a", "--file", "-"], br#"{"path":"/","data":""}"#).await.text();
 }
 
@@ -261,5 +262,5 @@ async fn long_identity_makes_no_transaction_that_apache_cannot_read() {
     import.env("ZNODE_AUTH", format!("digest:{}:secret", "n".repeat(5_000)));
     run(import, file.as_bytes()).await.text();
     let longest = longest_transaction(directory.path());
-    assert!((5_000..=znode::proto::FRAME_LEN_MAX).contains(&longest), "{longest} bytes");
+    assert!((5_000..=znode::__private::proto::FRAME_LEN_MAX).contains(&longest), "{longest} bytes");
 }

@@ -7,6 +7,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
 use proptest::test_runner::Config;
+use znode::__private::{get_nullable_data, with_null_data};
 use znode::{Acl, Client, CreateMode, Op, Perms, Version, path};
 use znode_recipes::SimpleQueue;
 use znode_tests::support::scaled;
@@ -83,7 +84,7 @@ async fn create(client: &Client, nodes: &[Node]) -> BTreeMap<String, Vec<Vec<u8>
         let create =
             |data: &[u8]| Op::create_with_acl(&path, data, CreateMode::Persistent, &node.acl);
         let create = match &node.data {
-            Data::Null => create(b"").with_null_data(),
+            Data::Null => with_null_data(create(b"")),
             Data::Small(data) => create(data),
             Data::Large(byte, len) => create(&vec![*byte; *len]),
         };
@@ -107,7 +108,7 @@ async fn read(client: &Client) -> Vec<(String, Option<Bytes>, Vec<Acl>)> {
     let mut walk = client.walk("/t");
     while let Some(node) = walk.recv().await {
         let path = node.unwrap().path;
-        let (data, acl) = (client.get_nullable_data(&path), client.get_acl(&path));
+        let (data, acl) = (get_nullable_data(&client, &path), client.get_acl(&path));
         nodes.push((path, data.await.unwrap().0, acl.await.unwrap().0));
     }
     nodes

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use futures::{FutureExt, StreamExt};
 use tokio::task::coop::unconstrained;
-use znode::__private::read_after_sync;
+use znode::__private::{ClientInternals, read_after_sync};
 use znode::{
     Client, CreateMode, ErrorKind, EventType, OneshotWatcher, Op, Outcome, Parents, SessionId,
     Stat, State, StateStream, Version, WatchedEvent, Zxid,

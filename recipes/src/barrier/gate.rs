@@ -4,10 +4,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use znode::__private::read_after_sync;
-use znode::{
-    Client, CreateMode, ErrorKind, Op, Outcome, Parents, Resends, Supervisor, Version, Zxid,
-};
+use znode::__private::{ClientInternals, Resends, read_after_sync};
+use znode::{Client, CreateMode, ErrorKind, Op, Outcome, Parents, Supervisor, Version, Zxid};
 
 use crate::error::RecipeError;
 use crate::support::per_session::{PerSession, SessionState};

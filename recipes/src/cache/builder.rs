@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use znode::__private::ClientInternals;
+
 use super::handle::{Cache, Task};
 use super::mirror::{PathFilter, Reach, Scope};
 use super::session::Session;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures::{Stream, StreamExt};
-use znode::event_queue::{EventReceiver, EventSender, Keep, event_queue_with_data};
+use znode::__private::event_queue::{EventReceiver, EventSender, Keep, event_queue_with_data};
 
 use super::cached_node::CachedNode;
 use crate::error::RecipeError;
@@ -181,7 +181,7 @@ fn data_len(change: &Result<CacheChange, RecipeError>) -> usize {
 #[cfg(test)]
 mod tests {
     use futures::FutureExt;
-    use znode::event_queue::DATA_LEN_MAX;
+    use znode::__private::event_queue::DATA_LEN_MAX;
 
     use super::*;
 

@@ -1,5 +1,6 @@
 //! `Session`: the session in which a cache follows its nodes.
 
+use znode::__private::ClientInternals;
 use znode::{Client, State};
 
 use super::mirror::{Connection, SessionAtRequest};

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{FuturesUnordered, StreamExt};
-use znode::refusals::Refusals;
+use znode::__private::ClientInternals;
+use znode::__private::refusals::Refusals;
 use znode::{AddWatchMode, Client, Error, ErrorKind, PersistentWatcher, ReadOp, ReadResult, Stat};
 
 use super::mirror::{

@@ -4,6 +4,7 @@ use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 
 use tokio::sync::Mutex;
+use znode::__private::ClientInternals;
 use znode::{Client, CreateMode, Error, ErrorKind, Op, Parents, Version};
 
 use super::format::encode_index;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures::stream::{Stream, StreamExt};
+use znode::__private::ClientInternals;
 use znode::Supervisor;
 
 use super::follower::Follower;

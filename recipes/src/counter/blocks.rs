@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures::future::join_all;
 use tokio::time::Instant;
+use znode::__private::ClientInternals;
 
 use super::format::Number;
 use super::number::Counter;

@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use tokio::sync::oneshot;
 use tracing::Span;
+use znode::__private::ClientInternals;
 use znode::{Client, Error, ErrorKind, Outcome, Parents, Stat, Supervisor, Watched};
 
 use super::calls::{Call, CallResult, Change, Decision, Proposal, Response};

@@ -10,6 +10,10 @@ pub(crate) trait Sealed: Sized {
     fn widen(number: Self) -> i64;
 
     fn narrow(number: i64) -> Option<Self>;
+
+    fn to_data(self, layout: Layout) -> Vec<u8>;
+
+    fn from_data(data: &[u8], layout: Layout) -> Option<Self>;
 }
 
 /// A type of number for a [`Counter`](crate::Counter): `i64`, as in Curator's
@@ -34,12 +38,6 @@ pub trait Number: Sealed + Copy + Ord + fmt::Debug + fmt::Display + Send + Sync 
 
     /// Returns the next number, or `None` if it is out of range.
     fn successor(self) -> Option<Self>;
-
-    #[doc(hidden)]
-    fn to_data(self, layout: Layout) -> Vec<u8>;
-
-    #[doc(hidden)]
-    fn from_data(data: &[u8], layout: Layout) -> Option<Self>;
 }
 
 macro_rules! number {
@@ -51,22 +49,6 @@ macro_rules! number {
 
             fn narrow(number: i64) -> Option<Self> {
                 number.try_into().ok()
-            }
-        }
-
-        impl Number for $number {
-            const ZERO: Self = 0;
-
-            fn plus(self, delta: Self) -> Option<Self> {
-                self.checked_add(delta)
-            }
-
-            fn minus(self, delta: Self) -> Option<Self> {
-                self.checked_sub(delta)
-            }
-
-            fn successor(self) -> Option<Self> {
-                self.checked_add(1)
             }
 
             fn to_data(self, layout: Layout) -> Vec<u8> {
@@ -84,6 +66,22 @@ macro_rules! number {
                         data.try_into().ok().map(Self::from_be_bytes)
                     }
                 }
+            }
+        }
+
+        impl Number for $number {
+            const ZERO: Self = 0;
+
+            fn plus(self, delta: Self) -> Option<Self> {
+                self.checked_add(delta)
+            }
+
+            fn minus(self, delta: Self) -> Option<Self> {
+                self.checked_sub(delta)
+            }
+
+            fn successor(self) -> Option<Self> {
+                self.checked_add(1)
             }
         }
     };

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use znode::__private::ClientInternals;
 use znode::{Client, Supervisor};
 
 use super::blocks::{Block, Blocks};

@@ -13,7 +13,8 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
-use znode::{ChildNames, Error, Path, Stat};
+use znode::__private::{ChildNames, ClientInternals, child_names};
+use znode::{Error, Path, Stat};
 
 use super::store::Store;
 use crate::node::queue_node::QueueNode;
@@ -122,7 +123,7 @@ impl Turns {
 
         // `child_names` queues its request at once. Its reply is awaited after the write.
         let list = if is_busy && has_new_children && self.can_take_turns() {
-            Some(self.store.client.child_names(&self.store.path))
+            Some(child_names(&self.store.client, &self.store.path))
         } else {
             None
         };

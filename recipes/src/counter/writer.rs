@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 use tracing::Instrument;
+use znode::__private::ClientInternals;
 use znode::{Parents, Version};
 
 use super::calls::{Call, CallResult, Calls, Change, Changed, ClosureRuns, Plan};

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::stream::{BoxStream, StreamExt, pending, unfold};
 use tokio::time::Instant;
+use znode::__private::ClientInternals;
 use znode::{Client, State};
 
 use super::instance::{ServiceInstance, ServiceType};

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::StreamExt;
+use znode::__private::ClientInternals;
 use znode::{Client, State};
 
 use super::down_instances::DownInstances;

@@ -4,7 +4,7 @@ use std::error::Error as StdError;
 use std::time::Duration;
 use std::{fmt, io};
 
-use znode::__private::{set_earlier_effect, with_caller_index};
+use znode::__private::{set_earlier_effect, with_advice, with_caller_index};
 use znode::{ErrorKind, InvalidPath, Outcome};
 
 use super::{LostReason, RecipeError};
@@ -260,7 +260,7 @@ impl LockError {
     pub(crate) fn timeout_in_outage(path: &str, limit: Duration, reason: &str) -> Self {
         let advice = format!("{reason}, so the lock may be free; the limit was {limit:?}");
         let cause = znode::Error::new(ErrorKind::Timeout, "wait for a server", Outcome::NotSent);
-        Self { kind: LockErrorKind::Timeout, ..Self::client(path, cause.with_advice(advice)) }
+        Self { kind: LockErrorKind::Timeout, ..Self::client(path, with_advice(cause, advice)) }
     }
 
     fn with_text(kind: LockErrorKind, path: &str, what: String) -> Self {

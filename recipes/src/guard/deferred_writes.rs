@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::future::{Either, select, select_all};
 use futures::stream::StreamExt;
+use znode::__private::ClientInternals;
 use znode::{Client, ErrorKind, Op, OpResult, Outcome, Reply, State};
 
 use super::lost::LostReason;

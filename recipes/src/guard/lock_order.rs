@@ -50,6 +50,7 @@ mod imp {
     use std::sync::{Mutex, MutexGuard, PoisonError};
     use std::thread;
 
+    use znode::__private::ClientInternals;
     use znode::Client;
 
     use crate::support::telemetry::log_limited;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::Instant;
+use znode::__private::{ClientInternals, with_advice};
 use znode::{Client, Error, ErrorKind, Op, Outcome, Version};
 
 use super::validity::Validity;
@@ -61,10 +62,13 @@ pub(crate) async fn renew(client: &Client, node: &str) -> Result<(), Error> {
     let timeout = client.session_timeout();
     if client.report_delay() >= timeout && client.session_valid_until() <= client.runtime().now() {
         let error = Error::new(ErrorKind::InvalidConfig, "renew a lock", Outcome::Rejected);
-        return Err(error.with_advice(format!(
-            "the setting tick_time is too long for the session timeout of {timeout:?}; set it to \
+        return Err(with_advice(
+            error,
+            format!(
+                "the setting tick_time is too long for the session timeout of {timeout:?}; set it to \
              the servers' tickTime, and the session timeout to at least twice that"
-        )));
+            ),
+        ));
     }
     Ok(())
 }

@@ -4,7 +4,8 @@
 
 use std::time::Duration;
 
-use znode::{Client, CreateMode, Error, ErrorKind, Op, OpResult, Outcome, Resends, Version};
+use znode::__private::Resends;
+use znode::{Client, CreateMode, Error, ErrorKind, Op, OpResult, Outcome, Version};
 
 use super::sequencer::Sequencer;
 use crate::error::LockError;

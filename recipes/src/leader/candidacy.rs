@@ -6,8 +6,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures::stream::StreamExt;
 use tokio::sync::{Notify, oneshot};
-use znode::event_queue::{EventSender, Keep, event_queue};
-use znode::{SessionHold, Zxid};
+use znode::__private::event_queue::{EventSender, Keep, event_queue};
+use znode::__private::{ClientInternals, SessionHold};
+use znode::Zxid;
 
 use super::election::Election;
 use super::events::{LeaderEvent, LeaderEvents};

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use futures::stream::{Stream, StreamExt};
 use tokio::time::Instant;
+use znode::__private::event_queue::EventReceiver;
 use znode::Zxid;
-use znode::event_queue::EventReceiver;
 
 use crate::error::LockError;
 use crate::guard::{LostReason, remaining};

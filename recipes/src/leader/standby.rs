@@ -6,6 +6,7 @@ use std::ops::ControlFlow;
 use std::pin::pin;
 use std::sync::Arc;
 
+use znode::__private::{ClientInternals, with_container_mode};
 use znode::{Client, CreateMode, ErrorKind, Supervisor, Version, Zxid};
 
 use super::participant::{self, Participant};
@@ -330,7 +331,7 @@ impl HotStandby {
         let parent = znode::path::join(&self.path, INSTANCES);
         let created = client
             .retry_idempotent(|| {
-                client.with_container_mode(|mode| client.create(&parent, "", mode))
+                with_container_mode(&client, |mode| client.create(&parent, "", mode))
             })
             .await;
         match created {

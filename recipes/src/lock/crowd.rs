@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
+use znode::__private::ClientInternals;
 use znode::Client;
 
 use crate::support::telemetry::log_limited;

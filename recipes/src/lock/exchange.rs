@@ -1,10 +1,8 @@
 //! Exchanges the queue node of a client that holds or wants a lock for another node with the same
 //! sequence number, so that the client keeps its place in the queue.
 
-use znode::__private::{OrphanNode, SendMark, find_own};
-use znode::{
-    CreateMode, Error, ErrorKind, Op, OpResult, Outcome, Resends, Reservation, Version, Zxid,
-};
+use znode::__private::{OrphanNode, Resends, Reservation, SendMark, find_own};
+use znode::{CreateMode, Error, ErrorKind, Op, OpResult, Outcome, Version, Zxid};
 
 use super::acquire::LockQueue;
 use crate::error::LockError;

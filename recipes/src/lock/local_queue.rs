@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::FusedFuture;
+use znode::__private::ClientInternals;
 use znode::Acl;
 
 pub(super) use self::task::NodeListener;

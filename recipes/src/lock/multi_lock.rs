@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures::future::{Either, FutureExt, join_all, select, select_all};
 use futures::stream::{FuturesUnordered, StreamExt};
+use znode::__private::ClientInternals;
 
 use super::acquire::LockQueue;
 use super::mutex::Mutex;

@@ -4,10 +4,10 @@ use std::future::pending;
 use std::sync::Arc;
 
 use tokio::time::Instant;
-use znode::__private::{may_have_changed, read_after_sync};
+use znode::__private::{Resends, may_have_changed, read_after_sync};
 use znode::{
-    Client, CreateMode, Error, ErrorKind, OneshotWatcher, Outcome, Parents, Resends, SessionId,
-    Stat, Version, Zxid,
+    Client, CreateMode, Error, ErrorKind, OneshotWatcher, Outcome, Parents, SessionId, Stat,
+    Version, Zxid,
 };
 
 use super::node_status::{NodeState, NodeStatus, RequestedData};

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{BoxStream, StreamExt, try_unfold};
+use znode::__private::ClientInternals;
 use znode::{Client, Error, ErrorKind};
 
 use super::member_list::{ChildNode, Children, MemberList};

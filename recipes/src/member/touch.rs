@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
-use znode::__private::read_after_sync;
+use znode::__private::{ClientInternals, read_after_sync};
 use znode::{Client, CreateMode, Error, ErrorKind, Version};
 
 use crate::error::RecipeError;

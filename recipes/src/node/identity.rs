@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
-use znode::__private::read_after_sync;
+use znode::__private::{ClientInternals, read_after_sync};
 use znode::{Client, Error, Zxid};
 
 /// How long a client assumes that a node which it has read was not replaced. Within this time it is

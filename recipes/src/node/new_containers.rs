@@ -7,7 +7,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use znode::__private::ensure_path_reporting;
+use znode::__private::{ClientInternals, ensure_path_reporting};
 use znode::{Client, Created, Error, OpResult, Parents, SessionId, Zxid};
 
 /// The containers that one acquisition has created. An acquisition has this value only if it has

@@ -5,11 +5,10 @@ mod deletion;
 use std::iter::once;
 use std::mem;
 
-use znode::__private::{self, OrphanNode, Ownership, SendMark, read_after_sync};
-use znode::{
-    Client, CreateMode, Error, ErrorKind, Op, OpResult, Outcome, Parents, Resends, Reservation,
-    Zxid,
+use znode::__private::{
+    self, ClientInternals, OrphanNode, Ownership, Resends, Reservation, SendMark, read_after_sync,
 };
+use znode::{Client, CreateMode, Error, ErrorKind, Op, OpResult, Outcome, Parents, Zxid};
 
 use super::identity::NodeIdentity;
 use crate::support::retry::is_unreadable;

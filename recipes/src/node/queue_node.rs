@@ -22,10 +22,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
 use futures::future::ready;
-use znode::__private::{CleanupOp, OrphanNode, SendMark};
+use znode::__private::{
+    ChildNames, CleanupOp, ClientInternals, OrphanNode, Reservation, SendMark, child_names,
+};
 use znode::{
-    ChildNames, Client, CreateMode, Created, Error, ErrorKind, Op, OpResult, Outcome, Parents,
-    Path, Reply, Reservation, Version, Zxid,
+    Client, CreateMode, Created, Error, ErrorKind, Op, OpResult, Outcome, Parents, Path, Reply,
+    Version, Zxid,
 };
 
 use super::exhaustion;
@@ -357,9 +359,9 @@ impl Node {
 
     /// Sends the request for the contenders. For a semaphore, then sends that for the second list.
     fn send_list(&self) -> Reply<ChildNames> {
-        let contenders = self.client.child_names(self.parent());
+        let contenders = child_names(&self.client, self.parent());
         if let Some(second) = &self.second_list {
-            *second.reply() = Some(self.client.child_names(second.path.as_str()));
+            *second.reply() = Some(child_names(&self.client, second.path.as_str()));
         }
         contenders
     }

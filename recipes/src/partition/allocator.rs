@@ -12,6 +12,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::task::{AbortHandle, JoinError};
 use tokio::time::Instant;
+use znode::__private::ClientInternals;
 use znode::{Client, Parents, Stat, Watched};
 
 use super::assignment::{Division, Members};

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use futures::stream::{Stream, StreamExt};
-use znode::event_queue::EventReceiver;
+use znode::__private::event_queue::EventReceiver;
 
 use crate::error::RecipeError;
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
+use znode::__private::ClientInternals;
 use znode::{Client, Supervisor};
 
 use super::allocator::{DivisionSettings, MemberConfig};

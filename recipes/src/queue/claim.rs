@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use tokio::time::Instant;
-use znode::__private::CleanupOp;
+use znode::__private::{CleanupOp, ClientInternals, with_advice};
 use znode::{Client, CreateMode, Error, ErrorKind, Op, Outcome, Parents, Stat, Version};
 
 use super::backlog::{Candidate, Delay};
@@ -314,7 +314,8 @@ impl UndeliveredClaim {
                     client.ensure_path(&self.paths.claims, Parents::Persistent).await?;
                 }
                 (ErrorKind::QuotaExceeded, 0) if error.outcome() == Outcome::Rejected => {
-                    return Err(error.with_advice(
+                    return Err(with_advice(
+                        error,
                         "taking an item creates a node; raise the quota until the queue has room, \
                          and limit the queue with Queue::with_capacity; the quota must allow \
                          2 * (capacity + items of waiting puts + producers + workers) + 20 nodes, \

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use tokio::time::Instant;
+use znode::__private::ClientInternals;
 use znode::Error;
 
 use super::backlog::{Backlog, Candidate, Delay, Input, Now, Role, Search, Step};

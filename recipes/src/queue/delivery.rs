@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use znode::__private::{SendMark, find_own};
+use znode::__private::{ClientInternals, SendMark, find_own};
 use znode::{Client, CreateMode, Error, ErrorKind, Op, OpResult, Outcome, Stat, Version};
 
 use super::consumer::Consumer;
@@ -74,7 +74,7 @@ pub struct Delivery {
     ready_ms: i64,
     /// `None` if the item was claimed only to remove it.
     report: Option<DeliveryReport>,
-    _hold: znode::SessionHold,
+    _hold: znode::__private::SessionHold,
 }
 
 /// The queue for items that were delivered too often.

@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use tracing::Instrument;
-use znode::{CreateMode, Error, ErrorKind, Op, Outcome, Parents, Resends};
+use znode::__private::{ClientInternals, Resends};
+use znode::{CreateMode, Error, ErrorKind, Op, Outcome, Parents};
 
 use super::session_shards::SessionShards;
 use super::shards::shard_name;

@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use futures::future::{OptionFuture, try_join};
+use znode::__private::{ClientInternals, sequence_counter};
 use znode::{Client, Error, ErrorKind, OneshotWatcher, Stat, Zxid};
 
 use super::backlog::{Input, Listing, Puts, Versions};
@@ -128,7 +129,7 @@ fn list_version(parent: Option<Stat>) -> (Zxid, i32) {
 }
 
 fn put_count(queue: Option<&Stat>) -> Puts {
-    queue.map(|stat| (stat.czxid, stat.sequence_counter())).unwrap_or_default()
+    queue.map(|stat| (stat.czxid, sequence_counter(&stat))).unwrap_or_default()
 }
 
 /// Lists the claims and delays. Sends no request unless `is_needed` is set and this kind of queue

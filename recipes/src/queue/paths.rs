@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::FutureExt;
-use znode::{Client, CreateMode, Error, ErrorKind, Parents, Supervisor};
+use znode::__private::ClientInternals;
+use znode::{Client, CreateMode, Error, ErrorKind, Parents};
 
 use super::names::{Order, delay_name, delayed_item};
 use super::shards::Child;

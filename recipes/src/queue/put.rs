@@ -3,7 +3,7 @@
 use std::pin::pin;
 
 use znode::__private::check_transaction;
-use znode::proto::FRAME_LEN_MAX;
+use znode::__private::proto::FRAME_LEN_MAX;
 use znode::{CreateMode, ErrorKind, Op, OpResult, Outcome, Version};
 
 use super::claim::create_and_delete;

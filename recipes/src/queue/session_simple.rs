@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use tokio::time::Instant;
+use znode::__private::with_advice;
 use znode::{Client, Error, ErrorKind, Op, Outcome, Parents, Stat};
 
 use super::backlog::{Candidate, Role};
@@ -310,7 +311,7 @@ fn removed_data(
         Ok((data, _)) => Ok(data.into()),
         Err(error) if is_retryable(&error) => Ok(earlier_data.into()),
         Err(error) => {
-            let error = error.with_advice("an item was removed, but its data is not known");
+            let error = with_advice(error, "an item was removed, but its data is not known");
             Err(RecipeError::client(path, error).but_unknown())
         }
     }

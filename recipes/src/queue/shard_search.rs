@@ -11,6 +11,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
+use znode::__private::ClientInternals;
 use znode::{Error, Stat, Watched};
 
 use super::backlog::{Candidate, Role};

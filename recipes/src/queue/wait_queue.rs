@@ -32,7 +32,8 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
-use znode::{ChildNames, Error, ErrorKind, EventType, OneshotWatcher, Path};
+use znode::__private::{ChildNames, ClientInternals, with_container_mode};
+use znode::{Error, ErrorKind, EventType, OneshotWatcher, Path};
 
 use super::paths::QueuePaths;
 use crate::node::queue_node::QueueNode;
@@ -79,7 +80,7 @@ impl WaitQueueEntry {
         // missing. The result is ignored: if the parent is still missing, `QueueNode::enter`
         // creates it, or returns the reason.
         let client = paths.client.without_compression();
-        let _ = client.with_container_mode(|mode| client.create(parent.as_str(), "", mode)).await;
+        let _ = with_container_mode(&client, |mode| client.create(parent.as_str(), "", mode)).await;
 
         match Self::create(paths, &parent).await {
             Ok(entry) => Ok(Some(entry)),

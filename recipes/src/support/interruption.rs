@@ -3,7 +3,8 @@
 
 use std::fmt;
 
-use znode::refusals::{self, ErrorClass};
+use znode::__private::ClientInternals;
+use znode::__private::refusals::{self, ErrorClass};
 use znode::{Client, Error, ErrorKind};
 
 use super::sessions::{SessionError, Sessions};

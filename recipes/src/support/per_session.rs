@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::stream::{BoxStream, Stream};
 use tokio::time::Instant;
+use znode::__private::{ClientInternals, with_advice};
 use znode::{Client, Error, ErrorKind, Outcome, SessionId, Supervisor};
 
 use super::sessions::{SessionError, Sessions, in_each_session};
@@ -90,7 +91,7 @@ impl<T: SessionState> PerSession<T> {
 
         let error = Error::new(ErrorKind::Timeout, "wait for a session", Outcome::NotSent);
         let advice = format!("the supervisor has opened no session within {timeout:?}");
-        Err(error.with_path(Some(state.path())).with_advice(advice).into())
+        Err(with_advice(error.with_path(Some(state.path())), advice).into())
     }
 
     /// Runs a call that waits for other clients, as [`wait_until`](Self::wait_until) does, but

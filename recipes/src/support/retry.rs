@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use znode::refusals::ErrorClass;
+use znode::__private::refusals::ErrorClass;
 use znode::{Client, Error, ErrorKind, Parents, Retries, RetryPolicy};
 
 /// How often an operation creates a missing node before it fails. Each time, another client has

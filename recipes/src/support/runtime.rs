@@ -7,7 +7,7 @@ use std::time::UNIX_EPOCH;
 
 use tokio::task::JoinError;
 use tokio::time::Instant;
-pub(crate) use znode::task::{AbortOnDrop, Runtime, wall_clock};
+pub(crate) use znode::__private::task::{AbortOnDrop, Runtime, wall_clock};
 
 /// Returns the time of the caller's clock, for messages that are formatted without a client. It may
 /// differ from [`Runtime::now`], so no decision or timer may use it.

@@ -4,8 +4,8 @@
 use std::fmt;
 
 use futures::stream::{BoxStream, Stream, StreamExt, unfold};
-use znode::__private::{may_have_changed, set_earlier_effect};
-use znode::{Client, Error, SessionId, Supervisor};
+use znode::__private::{ClientInternals, may_have_changed, set_earlier_effect};
+use znode::{Client, Error, ErrorKind, Outcome, SessionId, Supervisor};
 
 use super::interruption::Refusals;
 use crate::error::{LockError, LockErrorKind, RecipeError, RecipeErrorKind};
@@ -230,7 +230,8 @@ impl Sessions {
             Ok(Ok(())) => return Ok(()),
             Ok(Err(error)) => error,
             // The end of a session says more about the cause than a timeout.
-            Err(_) => session_error.unwrap_or_else(|| Error::timeout("delete")),
+            Err(_) => session_error
+                .unwrap_or_else(|| Error::new(ErrorKind::Timeout, "delete", Outcome::Unknown)),
         };
         if may_be_done || is_in_flight {
             set_earlier_effect(&mut error, true);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use znode::__private::with_container_mode;
 use znode::{Client, CreateMode, ErrorKind, Op, Outcome, Parents, Version};
 
 use super::coordinator_node::CoordinatorNode;
@@ -154,12 +155,11 @@ impl Coordinator {
         loop {
             // As a container, the node is deleted by the server when it is empty, even if all
             // clients that should have deleted it have failed.
-            let result = client
-                .with_container_mode(|mode| {
-                    let ops = self.create_ops(path, record, mode, coordinator);
-                    async move { send_multi(client, &ops).await }
-                })
-                .await;
+            let result = with_container_mode(&client, |mode| {
+                let ops = self.create_ops(path, record, mode, coordinator);
+                async move { send_multi(client, &ops).await }
+            })
+            .await;
             let Err(error) = result else { return Ok(()) };
 
             // The operation with the index 0 creates the transaction's own node.

@@ -3,8 +3,8 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use znode::__private::{OrphanNode, SendMark, find_own};
-use znode::{Client, Error, ErrorKind, Op, Reservation, Version};
+use znode::__private::{ClientInternals, OrphanNode, Reservation, SendMark, find_own};
+use znode::{Client, Error, ErrorKind, Op, Version};
 
 use crate::node::sweep_refused;
 use crate::support::retry::RetryBackoff;

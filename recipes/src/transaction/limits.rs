@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use znode::proto::FRAME_LEN_MAX;
+use znode::__private::proto::FRAME_LEN_MAX;
 
 use super::coordinator_node::COORDINATOR_PREFIX;
 use super::decision::{AbortReason, Decision, TransactionRole};

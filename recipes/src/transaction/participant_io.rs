@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{join_all, join3};
+use znode::__private::ClientInternals;
 use znode::{Client, Error, ErrorKind, Op, OpResult, Outcome, RetryPolicy, Stat, Version};
 
 use super::decision::{Decision, TransactionRole, Vote};

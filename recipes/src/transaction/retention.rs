@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use futures::future::join;
+use znode::__private::ClientInternals;
 use znode::{Client, CreateMode, Error, Op, Version};
 
 use super::coordinator_node::delete_child;

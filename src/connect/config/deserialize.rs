@@ -7,6 +7,7 @@ use serde::de::{Error, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
 use super::ConnectConfig;
+use super::config_from_values;
 use super::values::{ConfigValues, Kind, SETTINGS, shown_key};
 
 /// Any value of a format. It is checked only after all of it was read, so the format cannot point
@@ -23,7 +24,7 @@ enum Raw {
 impl<'de> Deserialize<'de> for ConnectConfig {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let values = ConfigValues::deserialize(deserializer)?;
-        Self::from_values(values).map_err(D::Error::custom)
+        config_from_values(values).map_err(D::Error::custom)
     }
 }
 

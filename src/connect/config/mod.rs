@@ -27,6 +27,7 @@ use self::values::{
 };
 use super::options::ConnectOptions;
 use crate::client::Client;
+use crate::error::with_advice;
 use crate::error::{Error, ErrorKind};
 use crate::hosts::connect_string::ConnectString;
 
@@ -111,25 +112,8 @@ impl ConnectConfig {
         variables: impl IntoIterator<Item = (impl AsRef<OsStr>, impl AsRef<OsStr>)>,
     ) -> Result<Self, Error> {
         ConfigValues::from_vars(variables)
-            .and_then(Self::from_values)
+            .and_then(config_from_values)
             .map_err(Error::invalid_config)
-    }
-
-    /// Checks the values of all settings together. Only the `znode` command uses this function.
-    ///
-    /// # Errors
-    /// What is wrong.
-    #[doc(hidden)]
-    pub fn from_values(values: ConfigValues) -> Result<Self, String> {
-        let Some(connect) = values.text(CONNECT) else {
-            let name = values.name(CONNECT);
-            return Err(format!("{name} is not set; name the servers, as in zk1:2181,zk2:2181"));
-        };
-        let ensemble: ConnectString =
-            connect.parse().map_err(|error| format!("{CONNECT}: {error}"))?;
-
-        security::check(&values, &ensemble, Features::ENABLED)?;
-        Ok(Self { connect_string: ensemble.to_string(), ensemble, values, folder: PathBuf::new() })
     }
 
     /// Sets the directory to which relative paths of the settings refer, such as the directory of
@@ -193,18 +177,36 @@ impl ConnectConfig {
     pub async fn connect(&self) -> Result<Client, Error> {
         self.options().connect(&self.connect_string).await
     }
+}
 
-    /// Returns the parsed connect string. Only the `znode` command uses this method.
-    #[doc(hidden)]
-    pub fn ensemble(&self) -> &ConnectString {
-        &self.ensemble
-    }
+/// Checks the values of all settings together.
+///
+/// # Errors
+/// What is wrong.
+pub fn config_from_values(values: ConfigValues) -> Result<ConnectConfig, String> {
+    let Some(connect) = values.text(CONNECT) else {
+        let name = values.name(CONNECT);
+        return Err(format!("{name} is not set; name the servers, as in zk1:2181,zk2:2181"));
+    };
+    let ensemble: ConnectString = connect.parse().map_err(|error| format!("{CONNECT}: {error}"))?;
 
-    /// Returns the values of the settings. Only the `znode` command uses this method.
-    #[doc(hidden)]
-    pub fn values(&self) -> &ConfigValues {
-        &self.values
-    }
+    security::check(&values, &ensemble, Features::ENABLED)?;
+    Ok(ConnectConfig {
+        connect_string: ensemble.to_string(),
+        ensemble,
+        values,
+        folder: PathBuf::new(),
+    })
+}
+
+/// Returns the parsed connect string.
+pub fn ensemble_of(config: &ConnectConfig) -> &ConnectString {
+    &config.ensemble
+}
+
+/// Returns the values of the settings.
+pub fn values_of(config: &ConnectConfig) -> &ConfigValues {
+    &config.values
 }
 
 impl Origin {
@@ -223,7 +225,10 @@ impl Origin {
             error.op() == "add_auth" || client.shared().handover.refused().is_some();
         match &self.auth_setting {
             Some(name) if is_identity_error && error.kind() == ErrorKind::AuthFailed => {
-                error.with_advice(format!("check {name}; expected {}", Kind::Identities.expected()))
+                with_advice(
+                    error,
+                    format!("check {name}; expected {}", Kind::Identities.expected()),
+                )
             }
             _ => error,
         }

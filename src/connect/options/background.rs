@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 
 use super::ConnectOptions;
 use super::connect::check_schemes;
@@ -128,14 +128,5 @@ impl Connector for GatedConnector {
 
     fn supports(&self, scheme: Scheme) -> bool {
         self.inner.supports(scheme)
-    }
-
-    fn connect_signalling(
-        &self,
-        host: &HostPort,
-        addresses: Vec<SocketAddr>,
-        accepted: oneshot::Sender<()>,
-    ) -> Connecting {
-        self.inner.connect_signalling(host, addresses, accepted)
     }
 }

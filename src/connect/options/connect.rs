@@ -10,6 +10,7 @@ use futures::StreamExt;
 use super::defaults::SESSION_TIMEOUT;
 use super::{ConnectOptions, Hosts};
 use crate::client::Client;
+use crate::client::internals::ClientInternals;
 use crate::client::reply::Reply;
 use crate::client::session_ticket::SessionTicket;
 use crate::connect::hooks::HOOKS;
@@ -197,32 +198,6 @@ impl ConnectOptions {
         Ok(())
     }
 
-    /// Returns the reply of one server to `srvr`, for `znode check`. Opens no session, and has no
-    /// timeout.
-    ///
-    /// # Errors
-    /// The error of the connection, or of the TLS settings.
-    ///
-    /// # Cancel safety
-    /// Cancel safe: it only reads.
-    #[doc(hidden)]
-    pub async fn server_status(&self, host: &HostPort) -> std::io::Result<String> {
-        self.origin.check()?;
-        let runtime = self.choose_runtime().map_err(std::io::Error::other)?;
-        let connector = self.secured_connector(&runtime).await.map_err(std::io::Error::other)?;
-        let reply = crate::io::probe::ask(connector.connect(host)).await?;
-        Ok(String::from_utf8_lossy(&reply).into_owned())
-    }
-
-    /// Checks that all files with secrets were read, for `znode check`.
-    ///
-    /// # Errors
-    /// `InvalidConfig`.
-    #[doc(hidden)]
-    pub fn check_secrets(&self) -> Result<(), Error> {
-        self.origin.check()
-    }
-
     /// Returns the runtime for a session with these options, and starts its thread if it needs one.
     pub(super) fn choose_runtime(&self) -> Result<Runtime, Error> {
         match &self.runtime {
@@ -369,4 +344,28 @@ impl Client {
     pub(crate) fn has_had_session(&self) -> bool {
         self.session_id() != SessionId::NONE
     }
+}
+
+/// Returns the reply of one server to `srvr`, for `znode check`. Opens no session, and has no
+/// timeout.
+///
+/// # Errors
+/// The error of the connection, or of the TLS settings.
+///
+/// # Cancel safety
+/// Cancel safe: it only reads.
+pub async fn server_status(options: &ConnectOptions, host: &HostPort) -> std::io::Result<String> {
+    options.origin.check()?;
+    let runtime = options.choose_runtime().map_err(std::io::Error::other)?;
+    let connector = options.secured_connector(&runtime).await.map_err(std::io::Error::other)?;
+    let reply = crate::io::probe::ask(connector.connect(host)).await?;
+    Ok(String::from_utf8_lossy(&reply).into_owned())
+}
+
+/// Checks that all files with secrets were read, for `znode check`.
+///
+/// # Errors
+/// `InvalidConfig`.
+pub fn check_secrets(options: &ConnectOptions) -> Result<(), Error> {
+    options.origin.check()
 }

@@ -5,7 +5,7 @@ mod defaults;
 
 pub(crate) mod service;
 
-mod connect;
+pub(crate) mod connect;
 
 mod session;
 

@@ -7,6 +7,7 @@ use futures::StreamExt;
 use super::defaults::SESSION_TIMEOUT;
 use super::{ConnectOptions, Hosts};
 use crate::client::Client;
+use crate::client::internals::ClientInternals;
 use crate::client::session_ticket::SessionTicket;
 use crate::error::{Error, ErrorKind};
 use crate::hosts::connect_string::ConnectString;

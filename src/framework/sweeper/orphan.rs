@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use super::owners::is_owned;
 use crate::client::Client;
+use crate::client::internals::ClientInternals;
 use crate::error::{Error, ErrorKind};
 use crate::framework::ephemeral_budget::Reservation;
 use crate::framework::late::LATE_MAX;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::client::Client;
+use crate::client::internals::ClientInternals;
 
 /// Keeps the sweeper from deleting the node at a path, until this value is dropped. A handle needs
 /// it if an earlier request, or another handle, can have given up a node with the same name.

@@ -7,6 +7,8 @@ use futures::future::BoxFuture;
 
 use super::proof::{Finding, Proof, ProofStep, Proved, write};
 use crate::client::Client;
+use crate::client::internals::ClientInternals;
+use crate::error::is_parent_missing;
 use crate::error::{Error, ErrorKind};
 use crate::framework::after_sync::find_own;
 use crate::framework::ephemeral_budget::Reservation;
@@ -101,7 +103,7 @@ impl Witness {
             }
 
             // `take`, so that the parent is created once at most.
-            if error.is_parent_missing()
+            if is_parent_missing(&error)
                 && let Some(make_parent) = make_parent.take()
             {
                 let has_parent = make_parent().await;

@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use rustls::pki_types::ServerName;
-use tokio::sync::oneshot;
 
 use super::connection_error::{explain_closed_handshake, explain_tls_error};
 use super::loader::Loader;
@@ -13,6 +12,7 @@ use super::options::TlsOptions;
 use super::stream::TlsStream;
 use crate::error::tls::{TlsError, TlsFault};
 use crate::hosts::connect_string::{HostPort, Scheme};
+use crate::io::accepted;
 use crate::io::runtime::Runtime;
 use crate::io::tcp::TcpConnector;
 use crate::io::transport::{Connecting, Connector, Resolving, Transport};
@@ -128,26 +128,20 @@ impl Connector for TlsConnector {
     }
 
     fn connect_to(&self, host: &HostPort, addresses: Vec<SocketAddr>) -> Connecting {
-        self.add_tls(host, self.inner.connect_to(&plain(host), addresses))
+        let accepted = accepted::take_signal();
+        let below = self.inner.connect_to(&plain(host), addresses);
+        let signalling = async move {
+            let stream = below.await?;
+            if let Some(accepted) = accepted {
+                let _ = accepted.send(());
+            }
+            Ok(stream)
+        };
+        self.add_tls(host, Box::pin(signalling))
     }
 
     fn supports(&self, _: Scheme) -> bool {
         true
-    }
-
-    fn connect_signalling(
-        &self,
-        host: &HostPort,
-        addresses: Vec<SocketAddr>,
-        accepted: oneshot::Sender<()>,
-    ) -> Connecting {
-        let below = self.inner.connect_to(&plain(host), addresses);
-        let signalling = async move {
-            let stream = below.await?;
-            let _ = accepted.send(());
-            Ok(stream)
-        };
-        self.add_tls(host, Box::pin(signalling))
     }
 }
 

@@ -7,6 +7,8 @@
 
 use super::{NAME, Op, Verb};
 use crate::client::Client;
+use crate::client::internals::ClientInternals;
+use crate::error::with_advice;
 use crate::error::{Error, ErrorKind};
 use crate::framework::resends::Resends;
 use crate::ops::identities::{self, ENTRY_LEN, Identities};
@@ -99,7 +101,7 @@ impl Client {
              scheme auth, such as creator_all; servers can read {len_max}, which is twice \
              ConnectOptions::request_len_max; create fewer nodes at a time"
         );
-        Err(Error::refused(NAME, ErrorKind::TooLarge).with_advice(advice))
+        Err(with_advice(Error::refused(NAME, ErrorKind::TooLarge), advice))
     }
 
     /// Returns the bytes of an operation in a transaction, besides the contents of its data.

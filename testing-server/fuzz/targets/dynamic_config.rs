@@ -1,4 +1,4 @@
-//! Any bytes for the target `dynamic_config` of `znode_testing::fuzzing`.
+//! Any bytes for the target `dynamic_config` of `znode_testing::__private::fuzzing`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| znode_testing::fuzzing::run("dynamic_config", bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| znode_testing::__private::fuzzing::run("dynamic_config", bytes));

@@ -1,4 +1,4 @@
-//! Any bytes for the target `set_watches` of `znode_testing::fuzzing`.
+//! Any bytes for the target `set_watches` of `znode_testing::__private::fuzzing`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| znode_testing::fuzzing::run("set_watches", bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| znode_testing::__private::fuzzing::run("set_watches", bytes));

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use znode::proto::Zxid;
+use znode::__private::proto::Zxid;
 
 use super::keys::{FixedBehaviour, INT_MAX, Key, Kind};
 use super::member_lines::MemberLines;
@@ -238,7 +238,7 @@ impl Ensemble {
             ));
         }
         self.config.version = version_in_name(path).unwrap_or(self.config.version);
-        let content = znode::limited_file::read(path);
+        let content = znode::__private::limited_file::read(path);
         let content = content.map_err(|error| format!("dynamicConfigFile={name}: {error}"))?;
         let content = decode_properties(&content).map_err(|error| error.in_file(&name))?;
         self.take_dynamic(&name, &content)

@@ -216,7 +216,7 @@ impl Config {
     ) -> Result<Self, ConfigError> {
         let path = path.as_ref();
         let name = path.display().to_string();
-        let bytes = znode::limited_file::read(path);
+        let bytes = znode::__private::limited_file::read(path);
         let bytes = bytes.map_err(|error| ConfigError(format!("{name}: {error}")))?;
         let mut raw = RawSettings::default();
         for (property, value) in properties {
@@ -293,7 +293,7 @@ pub(crate) fn parse_offline(name: &str, text: &str) -> Result<Config, ConfigErro
 fn my_id(data_dir: &Path) -> Result<Option<u64>, String> {
     let path = data_dir.join("myid");
     let name = path.display().to_string();
-    let bytes = match znode::limited_file::read(&path) {
+    let bytes = match znode::__private::limited_file::read(&path) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(format!("{name}: {error}")),

@@ -27,7 +27,7 @@ impl RunningServer {
     /// The file cannot be read, or is in UTF-16.
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
         let name = path.display().to_string();
-        let bytes = znode::limited_file::read(path);
+        let bytes = znode::__private::limited_file::read(path);
         let bytes = bytes.map_err(|error| ConfigError(format!("{name}: {error}")))?;
         let text = decode_properties(&bytes).map_err(|error| ConfigError(error.in_file(&name)))?;
         Ok(Self { name, text })

@@ -206,7 +206,8 @@ impl Security {
     ) -> Result<Option<String>, String> {
         let Some(path) = &self.logins_file else { return Ok(None) };
         let place = format!("java.security.auth.login.config={}", path.display());
-        let bytes = znode::limited_file::read(path).map_err(|error| format!("{place}: {error}"))?;
+        let bytes = znode::__private::limited_file::read(path)
+            .map_err(|error| format!("{place}: {error}"))?;
         let text = decode_utf8(&bytes).map_err(|error| format!("{place}: {error}"))?;
 
         let section = self.logins_section.as_deref().unwrap_or("Server");

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use znode::proto::Zxid;
+use znode::__private::proto::Zxid;
 
 use super::Replica;
 use crate::core::log::snapshot::StoredDigest;

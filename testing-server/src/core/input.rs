@@ -3,7 +3,7 @@
 use std::fmt;
 use std::net::SocketAddr;
 
-use znode::proto::{SessionId, Zxid};
+use znode::__private::proto::{SessionId, Zxid};
 
 use crate::core::admin::Word;
 use crate::ensemble::quorum::Sid;

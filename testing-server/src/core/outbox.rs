@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use znode::proto::{ErrorCode, EventType, JutePut, KeeperState, Xid, Zxid};
+use znode::__private::proto::{ErrorCode, EventType, JutePut, KeeperState, Xid, Zxid};
 
 use super::input::{ConfigKind, ConnId, EpochKind, LinkKind};
 use super::lost_replies::LostReplies;

@@ -3,8 +3,8 @@
 
 use std::net::SocketAddr;
 
+use znode::__private::proto::SessionId;
 use znode::Moment;
-use znode::proto::SessionId;
 
 use super::Replica;
 use super::input::ConnId;

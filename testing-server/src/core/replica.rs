@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 
+use znode::__private::proto::{OpCode, Zxid};
 use znode::Moment;
-use znode::proto::{OpCode, Zxid};
 
 use crate::core::admin::stats::{OpenFiles, Sent, ServerStats};
 use crate::core::auth::Schemes;

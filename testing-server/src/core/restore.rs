@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
+use znode::__private::proto::{AclRecord, IdRecord, Perms, SessionId, Zxid};
 use znode::Moment;
-use znode::proto::{AclRecord, IdRecord, Perms, SessionId, Zxid};
 
 use super::Replica;
 use super::settings::Settings;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use znode::__private::proto::FRAME_LEN_MAX;
 use znode::Secret;
-use znode::proto::FRAME_LEN_MAX;
 
 use super::server_version::ServerVersion;
 use super::settings::{CONNECTIONS_MAX, LARGE_REQUEST_BYTES_MAX, OUTSTANDING_MAX};

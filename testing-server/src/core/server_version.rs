@@ -1,7 +1,7 @@
 //! The ZooKeeper versions whose operations the server can be limited to.
 
+use znode::__private::proto::multi::{MultiOp, MultiRequest};
 use znode::proto::OpCode;
-use znode::proto::multi::{MultiOp, MultiRequest};
 
 /// A version of ZooKeeper, for [`InstanceSpec::answer_as`](crate::InstanceSpec::answer_as).
 /// Versions differ in the operations that they support.

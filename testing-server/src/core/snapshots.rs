@@ -5,7 +5,7 @@
 //! sent to learners. [`freeze`](crate::core::tree::freeze) explains the cost of a snapshot. There
 //! are far fewer sessions and access control lists than nodes, so they are copied at the start.
 
-use znode::proto::Zxid;
+use znode::__private::proto::Zxid;
 
 use super::Replica;
 use super::input::ConnId;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use znode::proto::SessionId;
+use znode::__private::proto::SessionId;
 
 use super::Replica;
 use crate::core::tree::Tree;

@@ -10,7 +10,7 @@ use std::time::SystemTime;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::block_in_place;
 #[cfg(feature = "admin")]
-use znode::proto::Zxid;
+use znode::__private::proto::Zxid;
 
 #[cfg(feature = "admin")]
 use super::disk::directory::{DataFileName, Kind, files};

@@ -39,7 +39,7 @@ pub(crate) fn next(bytes: &[u8], fresh: bool, len_max: usize) -> Next<'_> {
 
 #[cfg(test)]
 mod tests {
-    use znode::proto::FRAME_LEN_MAX;
+    use znode::__private::proto::FRAME_LEN_MAX;
 
     use super::*;
 

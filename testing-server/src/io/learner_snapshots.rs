@@ -38,7 +38,7 @@ impl Engine {
             let image = Image::new(path.as_bytes(), Some(&[7; PIECE_LEN]));
             self.core.replica.tree.acls.retain(AclId::OPEN);
             let node = NewNode { image, acl: AclId::OPEN, owner: 0, parent_cversion: 1 };
-            self.core.replica.tree.create(node, znode::proto::Zxid(1), 0);
+            self.core.replica.tree.create(node, znode::__private::proto::Zxid(1), 0);
         }
     }
 }

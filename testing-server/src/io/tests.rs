@@ -11,8 +11,10 @@ use std::time::{Duration, SystemTime};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
-use znode::proto::requests::{AddWatchRequest, CreateRequest, ReadRequest, SetDataRequest};
-use znode::proto::{
+use znode::__private::proto::requests::{
+    AddWatchRequest, CreateRequest, ReadRequest, SetDataRequest,
+};
+use znode::__private::proto::{
     AclRecord, ConnectRequest, ConnectResponse, Decoder, Encode, ErrorCode, FRAME_LEN_MAX, JutePut,
     OpCode, Perms, ReplyHeader, RequestHeader, SessionId, Version, Xid, Zxid,
 };

@@ -5,7 +5,7 @@ use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use znode::proto::Zxid;
+use znode::__private::proto::Zxid;
 
 use crate::TestingServer;
 use crate::io::disk::directory::{DataFileName, Kind, at, files};

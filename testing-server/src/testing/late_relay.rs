@@ -13,7 +13,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
-use znode::proto::{Decoder, ErrorCode, JutePut, OpCode, ReplyHeader, RequestHeader, Xid, Zxid};
+use znode::__private::proto::{
+    Decoder, ErrorCode, JutePut, OpCode, ReplyHeader, RequestHeader, Xid, Zxid,
+};
 use znode::{Connector, HostPort, SessionId, Transport};
 
 use self::connection::Connection;

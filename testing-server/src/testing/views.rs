@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use znode::proto::{Perms, SessionId, Stat};
+use znode::__private::proto::{Perms, SessionId, Stat};
 
 /// A session, as the server sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]

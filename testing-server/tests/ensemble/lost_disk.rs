@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use tokio::time::timeout;
-use znode::Random;
+use znode::__private::Random;
 use znode_tests::support::{given_seed, scale, scaled};
 
 use crate::judge::agree;

@@ -5,8 +5,8 @@ use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 
-use znode::Random;
-use znode_testing::fuzzing::TARGETS;
+use znode::__private::Random;
+use znode_testing::__private::fuzzing::TARGETS;
 use znode_tests::support::scaled;
 
 /// The folder with the programs for the fuzzer, and with the corpus.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use znode::Random;
+use znode::__private::Random;
 use znode::{Client, CreateMode, Version};
 use znode_tests::support::{given_seed, scale, scaled};
 

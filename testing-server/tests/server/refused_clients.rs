@@ -7,8 +7,8 @@ use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 use std::time::Duration;
 
+use znode::__private::proto::{ConnectRequest, JutePut as _, Zxid};
 use znode::SessionId;
-use znode::proto::{ConnectRequest, JutePut as _, Zxid};
 #[cfg(target_os = "linux")]
 use znode::{Client, CreateMode};
 

@@ -1,7 +1,7 @@
 //! Draws the parts of requests: valid and invalid paths, versions and lists. There are only few
 //! paths and versions, so that many requests concern the same node.
 
-use znode::proto::{AclRecord, Perms, Version};
+use znode::__private::proto::{AclRecord, Perms, Version};
 
 use super::generate::{Generator, open};
 use super::plan::ROOT;

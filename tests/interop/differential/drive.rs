@@ -2,10 +2,10 @@
 
 use std::collections::VecDeque;
 
-use znode::SessionId;
-use znode::proto::{
+use znode::__private::proto::{
     ConnectRequest, ConnectResponse, Decoder, JutePut, OpCode, ReplyHeader, Xid, Zxid,
 };
+use znode::SessionId;
 
 use super::link::{Link, Received};
 use super::plan::{Action, End, Handshake, Kind, Password, Pipeline, Request, Resume, SLOTS};

@@ -1,9 +1,9 @@
 //! Draws a stream of actions from a seed. They are valid, invalid and malformed. They use only few
 //! paths, so that many of them concern the same node.
 
-use znode::Random;
-use znode::proto::requests::*;
-use znode::proto::{AclRecord, Encode, OpCode, Perms};
+use znode::__private::Random;
+use znode::__private::proto::requests::*;
+use znode::__private::proto::{AclRecord, Encode, OpCode, Perms};
 
 use super::plan::{Action, Damage, Handshake, Kind, Password, ROOT, Request, Resume, SLOTS};
 use super::weighted::Weighted;

@@ -1,7 +1,7 @@
 //! Draws pipelines: many requests that a connection sends without waiting for replies.
 
+use znode::__private::proto::requests::{PathRequest, SaslRequest};
 use znode::proto::OpCode;
-use znode::proto::requests::{PathRequest, SaslRequest};
 
 use super::generate::{Generator, Nothing};
 use super::plan::{Action, End, Handshake, Kind, Pipeline, Request, Resume, SLOTS};

@@ -3,14 +3,14 @@
 
 use std::fmt::Write as _;
 
-use znode::SessionId;
-use znode::proto::multi::{MultiResponse, MultiResult};
-use znode::proto::replies::{
+use znode::__private::proto::multi::{MultiResponse, MultiResult};
+use znode::__private::proto::replies::{
     AclReply, Children2Reply, CountReply, Create2Reply, DataReply, NamesReply, PathReply,
     StatReply, SyncReply, WhoAmIReply,
 };
-use znode::proto::requests::SaslRequest;
-use znode::proto::{Decoder, OpCode, ReplyHeader, Stat, WatcherEvent, Xid, Zxid};
+use znode::__private::proto::requests::SaslRequest;
+use znode::__private::proto::{Decoder, OpCode, ReplyHeader, Stat, WatcherEvent, Xid, Zxid};
+use znode::SessionId;
 
 /// Makes the numbers of one server comparable with those of another.
 pub(crate) struct Scale<'a> {

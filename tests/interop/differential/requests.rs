@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
-use znode::proto::requests::*;
-use znode::proto::{Encode, JutePut, MultiHeader, OpCode, Version, Zxid};
+use znode::__private::proto::requests::*;
+use znode::__private::proto::{Encode, JutePut, MultiHeader, OpCode, Version, Zxid};
 
 use super::generate::{Generator, Nothing, open};
 use super::plan::{ROOT, Request};

@@ -22,8 +22,8 @@
 
 use std::collections::BTreeSet;
 
-use znode::proto::multi::{MultiOp, MultiRequest};
-use znode::proto::{Decoder, OpCode};
+use znode::__private::proto::multi::{MultiOp, MultiRequest};
+use znode::__private::proto::{Decoder, OpCode};
 
 use super::plan::{End, Pipeline, Request};
 

@@ -1,6 +1,6 @@
 //! Random choices whose alternatives have different probabilities.
 
-use znode::Random;
+use znode::__private::Random;
 
 pub(crate) trait Weighted {
     /// Returns `true` with this probability.

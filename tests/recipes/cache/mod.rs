@@ -11,8 +11,9 @@ use std::time::Duration;
 use futures::{FutureExt, StreamExt};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
+use znode::__private::ClientInternals;
+use znode::__private::task::{Hooks, replace_hooks};
 use znode::proto::OpCode;
-use znode::task::{Hooks, replace_hooks};
 use znode::{
     Acl, Client, ConnectOptions, CreateMode, ErrorKind, Op, State, Version, WatcherType, Zxid,
 };

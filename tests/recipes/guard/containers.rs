@@ -10,7 +10,7 @@ use znode_recipes::{
     GuardedClient, HotStandby, Layout, LeaderSelector, LockError, LockOptions, MultiLock, Mutex,
     PeriodicJob, ReadWriteLock, Semaphore, Upgrade,
 };
-use znode_testing::{InstanceSpec, Release, TestingServer};
+use znode_testing::{InstanceSpec, ServerVersion, TestingServer};
 use znode_tests::catalogue::USES;
 use znode_tests::support::{Capture, GUARD};
 
@@ -120,7 +120,7 @@ async fn persistent_node_empty_data_and_a_refused_write_cause_no_warning() {
 async fn lock_that_creates_persistent_parents_causes_no_warning() {
     let (log, _capturing) = Capture::start();
     for lock in [ACCOUNT, "/accounts/bob/a/b/c"] {
-        let old = InstanceSpec::new().answer_as(Release::V3_4);
+        let old = InstanceSpec::new().answer_as(ServerVersion::V3_4);
         for (spec, layout) in [(InstanceSpec::new(), Layout::Kazoo), (old, Layout::Curator)] {
             let server = TestingServer::start_with(spec).await.unwrap();
             let client = server.connect().await.unwrap();

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional, duplex};
 use tokio::time::Instant;
-use znode::proto::{ConnectRequest, Decoder, JutePut, OpCode};
+use znode::__private::proto::{ConnectRequest, Decoder, JutePut, OpCode};
 use znode::{
     Client, ConnectOptions, Connecting, Connector, CreateMode, HostPort, Outcome, Parents,
     SessionId, State, Transport, Version,

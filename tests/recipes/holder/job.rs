@@ -4,7 +4,8 @@ use std::ops::Range;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::io::{AsyncReadExt, stdin};
-use znode::{CreateMode, Op, Supervisor, Version, utc};
+use znode::__private::utc;
+use znode::{CreateMode, Op, Supervisor, Version};
 use znode_recipes::{PeriodicJob, Term};
 
 use crate::Result;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use tokio::process::{Child, Command};
 use tokio::sync::mpsc::unbounded_channel;
+use znode::__private::ClientInternals;
 use znode::{Client, ConnectOptions, CreateMode};
 use znode_recipes::{LockOptions, PeriodicJob, Term};
 use znode_tests::support::spawn;

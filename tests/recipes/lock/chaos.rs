@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex as StdMutex};
 
 use futures::future::join_all;
-use znode::Random;
+use znode::__private::Random;
 use znode::{Client, ConnectOptions, CreateMode, ErrorKind, Outcome, Version, Zxid};
 use znode_recipes::{Guard, LockErrorKind, Mutex, ReadWriteLock, Semaphore, Upgrade};
 

@@ -7,9 +7,10 @@ use std::time::{Duration, SystemTime};
 
 use futures::future::{join_all, try_join_all};
 use tokio::time::sleep;
-use znode::task::wall_clock;
+use znode::__private::task::wall_clock;
 use znode::{ConnectOptions, Supervisor, Zxid};
 use znode_recipes::{PeriodicJob, Term};
+use znode_testing::__private::take_writes;
 use znode_testing::{Faults, Simulation, World};
 use znode_tests::catalogue::sampled;
 use znode_tests::support::with_wall_clock;
@@ -56,7 +57,7 @@ fn replicas(clock: fn(SystemTime) -> SystemTime) -> [Replica; 3] {
 impl Ledger {
     fn new(world: &World) -> Self {
         // The first call starts the recording.
-        world.take_writes();
+        take_writes(&world);
         let began = wall_clock() - world.elapsed();
         Self { world: world.clone(), began, finished: Arc::default(), attempts: Arc::default() }
     }
@@ -115,7 +116,7 @@ impl Ledger {
     fn checkpoints(&self) -> Vec<(Zxid, String)> {
         let mut contenders = BTreeMap::new();
         let mut states = Vec::new();
-        for write in self.world.take_writes() {
+        for write in take_writes(&self.world) {
             if write.path == CHECKPOINT {
                 let holder = *contenders.values().min().expect("a write needs the lock");
                 let data = write.node.unwrap().data.unwrap();

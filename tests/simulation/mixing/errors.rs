@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use znode::__private::ClientInternals;
 use znode::{Client, Error, ErrorKind, State, StateChange, Zxid};
 use znode_recipes::{LockError, LockErrorKind, RecipeError, RecipeErrorKind};
 

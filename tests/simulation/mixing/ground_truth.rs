@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use znode::{SessionId, Zxid};
+use znode_testing::__private::{era, take_writes_of};
 use znode_testing::{Fault, NodeView, TestingServer, World};
 
 use super::history::History;
@@ -34,7 +35,7 @@ pub(super) struct Committed<'a> {
 
 impl GroundTruth {
     pub(super) fn new(world: World) -> Self {
-        let (era, restored) = world.era();
+        let (era, restored) = era(&world);
         let truth = Self {
             world,
             era,
@@ -75,7 +76,7 @@ impl GroundTruth {
     /// Returns all writes that were committed during the run.
     pub(super) fn history(&self) -> Arc<History> {
         let mut history = locked(&self.history);
-        for mut write in self.world.take_writes_of(self.era) {
+        for mut write in take_writes_of(&self.world, self.era) {
             // The simulation marks its own deletions, but takes our operator for an ordinary
             // client.
             if write.node.is_none() && locked(&self.operator_deletions).contains(&write.path) {
@@ -94,7 +95,7 @@ impl GroundTruth {
         let states = servers.map(|server| Committed { server, zxid: inspect(server.zxid()) });
         let newest = states.max_by_key(|state| state.zxid).unwrap();
 
-        let (era, _) = self.world.era();
+        let (era, _) = era(&self.world);
         let mut known = locked(&self.newest_committed);
         *known = (*known).max((era, seen.max(newest.zxid)));
         let (_, known_zxid) = *known;
@@ -103,7 +104,7 @@ impl GroundTruth {
 
     /// Returns whether the ensemble was neither wiped nor restored since the run began.
     pub(super) fn is_current_era(&self) -> bool {
-        let (era, _) = self.world.era();
+        let (era, _) = era(&self.world);
         era == self.era
     }
 

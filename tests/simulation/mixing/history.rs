@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use znode::Zxid;
-use znode_testing::{NodeView, Write};
+use znode_testing::__private::Write;
+use znode_testing::NodeView;
 
 /// A zxid after all transactions, for the open end of a span.
 pub(super) const END_OF_TIME: Zxid = Zxid(i64::MAX);

@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use std::time::{Duration, SystemTime};
 
 use tokio::sync::Notify;
-use znode::task::wall_clock;
+use znode::__private::task::wall_clock;
 use znode_recipes::{PeriodicJob, Term};
 use znode_testing::Faults;
 

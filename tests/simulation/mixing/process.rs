@@ -9,6 +9,7 @@ use futures::FutureExt;
 use tokio::time::{sleep, timeout};
 use znode::{Client, ConnectOptions, Parents, State, Supervisor, Zxid};
 use znode_recipes::{Layout, LockOptions};
+use znode_testing::__private::connector_for_era;
 use znode_testing::NodeView;
 use znode_tests::support::is_fence;
 
@@ -70,7 +71,7 @@ pub(super) async fn run(runs: Runs, number: usize) -> u64 {
         let run = runs.current();
         if !run.swarm.ignores_restores {
             // This connector reaches no server after a restore, as if the process had been stopped.
-            options = options.connector(world.connector_for_era(number));
+            options = options.connector(connector_for_era(&world, number));
         }
         let Ok(connected) = Supervisor::connect(options, &servers).await else {
             sleep(SECOND / 10).await; // virtual: the clock is paused

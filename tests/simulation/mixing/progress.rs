@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::{sleep, timeout};
+use znode::__private::ClientInternals;
 use znode::State;
 use znode_recipes::{Guard, LockError, LostReason, Mutex, Semaphore};
 use znode_testing::Fault;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use znode::Random;
+use znode::__private::Random;
 use znode_recipes::{Division, Layout};
 use znode_testing::{ClusterSpec, Faults, InstanceSpec};
 use znode_tests::catalogue::assert_covers;

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use znode::proto::ErrorCode;
+use znode::__private::proto::ErrorCode;
 use znode::{Direction, TappedFrame, TappedKind, WireTap};
 use znode_testing::World;
 

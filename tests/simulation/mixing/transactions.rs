@@ -2,7 +2,7 @@
 //! atomically, and on exactly the data that it has read.
 
 use znode::{Error, ErrorKind, Parents, TransactionContext, Zxid};
-use znode_testing::Write;
+use znode_testing::__private::Write;
 
 use super::calls::Effect;
 use super::exemptions::Exemption;

@@ -82,7 +82,8 @@ pub(super) fn version() -> Answer {
 
 async fn read_members(file: &str) -> Result<Vec<String>, String> {
     let path = std::path::PathBuf::from(file);
-    let read = tokio::task::spawn_blocking(move || znode::limited_file::read_text(&path));
+    let read =
+        tokio::task::spawn_blocking(move || znode::__private::limited_file::read_text(&path));
     let text = read.await.unwrap_or_else(|error| Err(error.into()));
     let text = text.map_err(|error| format!("{file}: {error}"))?;
     members(&text).map_err(|line| {

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+use znode::__private::refusals::{ErrorClass, Refusals};
 use znode::Zxid;
-use znode::refusals::{ErrorClass, Refusals};
 
 use super::slot::ReadState;
 use super::{Mirror, Phase};

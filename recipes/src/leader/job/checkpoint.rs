@@ -7,7 +7,7 @@
 use std::fmt;
 use std::ops::RangeInclusive;
 
-use znode::utc;
+use znode::__private::utc;
 
 /// The last time whose year has four digits.
 const TIME_MAX: i64 = 253_402_300_799_999;

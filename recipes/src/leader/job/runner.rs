@@ -17,8 +17,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use futures::FutureExt;
 use tokio::sync::watch::Receiver;
 use tokio::time::Instant;
-use znode::__private::Backoff;
-use znode::{Client, OneshotWatcher, Path, Version, utc};
+use znode::__private::{Backoff, ClientInternals, utc};
+use znode::{Client, OneshotWatcher, Path, Version};
 
 use super::PeriodicJob;
 use super::checkpoint::{Checkpoint, Period};

@@ -8,6 +8,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
+use znode::__private::ClientInternals;
 
 use super::callers::Callers;
 use crate::error::LockError;

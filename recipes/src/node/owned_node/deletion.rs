@@ -3,7 +3,7 @@
 use std::mem;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use znode::__private::{OrphanNode, find_own, set_earlier_effect};
+use znode::__private::{ClientInternals, OrphanNode, find_own, set_earlier_effect};
 use znode::{Client, Error, ErrorKind, Op, Outcome, Version, Zxid};
 
 use super::{CheckedCleanup, Found, OwnedNode, PathSharing, State, find_marked, is_about_node};

@@ -9,11 +9,11 @@ use std::mem;
 use std::sync::Arc;
 
 use futures::future::{OptionFuture, join, join_all};
-use znode::__private::{OrphanNode, find_own_sequential};
-use znode::refusals::ErrorClass;
-use znode::{
-    ChildNames, Client, CreateMode, Created, Error, ErrorKind, Parents, Reply, Resends, Reservation,
+use znode::__private::refusals::ErrorClass;
+use znode::__private::{
+    ChildNames, OrphanNode, Resends, Reservation, find_own_sequential, with_container_mode,
 };
+use znode::{Client, CreateMode, Created, Error, ErrorKind, Parents, Reply};
 
 use super::{Node, State, guid_tail};
 use crate::node::new_containers::NewContainers;
@@ -172,7 +172,7 @@ async fn create_ancestors(
     let create = |mode| create_top_down(&client, &paths, mode, &containers);
     let created = match parents {
         Parents::Persistent => create(CreateMode::Persistent).await,
-        Parents::Container => client.with_container_mode(create).await,
+        Parents::Container => with_container_mode(&client, create).await,
     };
     let Err(error) = created else { return Ancestors::Requested };
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::sync::Semaphore;
+use znode::__private::ClientInternals;
 use znode::Client;
 
 /// The maximum number of witnesses of a session's recipes. Their paths are a small part of what a

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use tracing::{Instrument, Span};
-use znode::__private::MakeParent;
+use znode::__private::{ClientInternals, MakeParent};
 use znode::OpResult;
 
 use super::Shared;

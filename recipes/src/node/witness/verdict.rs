@@ -1,5 +1,6 @@
 //! Determines the outcome of one transaction of a chain whose reply was an error. Sans-IO.
 
+use znode::__private::is_parent_missing;
 use znode::{Error, ErrorKind, Outcome};
 
 /// The error of a transaction, and what it means for the chain.
@@ -59,7 +60,7 @@ impl Failure {
             _ if error.op_index() == Some(op_count) => Cause::Witness,
             _ => Cause::Refused,
         };
-        Self { cause, lacks_parent: error.is_parent_missing(), error }
+        Self { cause, lacks_parent: is_parent_missing(&error), error }
     }
 }
 

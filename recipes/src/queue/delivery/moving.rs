@@ -2,6 +2,7 @@
 
 use std::pin::pin;
 
+use znode::__private::ClientInternals;
 use znode::{CreateMode, ErrorKind, Op};
 
 use super::{DELETIONS, Delivery};

@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use znode::__private::{Counted, Metric};
-use znode::{Client, State, StateListener};
+use znode::__private::{ClientInternals, Counted, Metric, StateListener};
+use znode::{Client, State};
 
 use super::log_limited;
 

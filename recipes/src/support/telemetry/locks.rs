@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, Once, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
-use znode::__private::{Counted, Metric, PATHS_MAX, path_label};
+use znode::__private::{ClientInternals, Counted, Metric, PATHS_MAX, path_label};
 use znode::{Client, Zxid};
 
 use super::log_limited;

@@ -15,7 +15,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
-use znode::__private::Metric;
+use znode::__private::{ClientInternals, Metric};
 use znode::Client;
 
 pub(crate) use self::deliveries::{DeliveryOutcome, DeliveryReport};
@@ -101,6 +101,8 @@ impl LogLimit {
 /// `log_limited!(info, client, "message", path, fields…)`.
 macro_rules! log_limited {
     ($level:ident, $client:expr, $message:expr, $path:expr $(, $($fields:tt)+)?) => {{
+        use znode::__private::ClientInternals as _;
+
         let client: &znode::Client = $client;
         let message = $message;
         let path: &str = $path;

@@ -21,7 +21,8 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::ExitCode;
 
-use znode_testing::{Config, RunningServer};
+use znode_testing::__private::RunningServer;
+use znode_testing::Config;
 
 use command_line::{Command, Request};
 use config_file::Search;

@@ -130,7 +130,7 @@ impl PidFile {
 
     /// Returns the process number in the file, unless it is that of this process.
     fn process(&self) -> io::Result<Option<u32>> {
-        let text = match znode::limited_file::read_text(&self.path) {
+        let text = match znode::__private::limited_file::read_text(&self.path) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(self.wrong(&format!("cannot read it: {error}"))),

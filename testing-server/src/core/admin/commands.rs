@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use znode::proto::{Perms, SessionId, Zxid};
+use znode::__private::proto::{Perms, SessionId, Zxid};
 
 use super::four_letter_words::{NOT_SERVING, environment, short_name, version};
 use super::json::{Json, Map};

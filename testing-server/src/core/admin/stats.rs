@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use znode::__private::proto::{OpCode, Xid, Zxid};
 use znode::Moment;
-use znode::proto::{OpCode, Xid, Zxid};
 
 use super::distribution::{Distribution, Period};
 

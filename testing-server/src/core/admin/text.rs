@@ -5,7 +5,7 @@ use std::time::Duration;
 /// Formats a time for log lines, as in `2026-11-20T09:21:53.999Z`. `since_1970` is the time since
 /// the start of the year 1970 in UTC.
 pub fn timestamp(since_1970: Duration) -> String {
-    znode::utc::iso(i64::try_from(since_1970.as_millis()).unwrap_or(i64::MAX))
+    znode::__private::utc::iso(i64::try_from(since_1970.as_millis()).unwrap_or(i64::MAX))
 }
 
 /// Rounds a mean to four decimal places and formats it as Java formats a `double`.

@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use znode::proto::{AclRecord, ErrorCode, Perms};
+use znode::__private::proto::{AclRecord, ErrorCode, Perms};
 
 use super::{AuthScheme, Identity, Schemes};
 use crate::core::tree::acl_cache::{Acl, AclCache, AclId};

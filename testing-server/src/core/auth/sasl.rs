@@ -6,9 +6,9 @@ use std::net::IpAddr;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use sha1::{Digest as _, Sha1};
+use znode::__private::sasl::Challenge;
+use znode::__private::sasl::{Exchange, is_equal};
 use znode::Secret;
-use znode::sasl::challenge::Challenge;
-use znode::sasl::digest::{Exchange, is_equal};
 
 use super::{AuthScheme, Identity};
 

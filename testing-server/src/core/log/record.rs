@@ -1,10 +1,10 @@
 //! The encoding of a transaction in a log. The log adds a checksum before each transaction and an
 //! end mark after it.
 
-use znode::proto::{
+use znode::__private::proto::{
     AclRecord, Decode, DecodeError, Decoder, Encode, JutePut, OpCode, SessionId, Xid, Zxid,
 };
-use znode::record;
+use znode::__private::record;
 
 use crate::core::pipeline::txn::{Change, Txn};
 use crate::core::tree::NewNode;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use simd_adler32::Adler32;
-use znode::proto::{AclRecord, DecodeError, Decoder, Encode, JutePut, SessionId, Zxid};
-use znode::record;
+use znode::__private::proto::{AclRecord, DecodeError, Decoder, Encode, JutePut, SessionId, Zxid};
+use znode::__private::record;
 
 use super::Damage;
 use super::record::{PathBytes, acl_records};

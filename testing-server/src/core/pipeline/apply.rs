@@ -1,7 +1,9 @@
 //! Applies transactions: changes the tree and notifies watchers. The reply to the client follows.
 
-use znode::proto::multi::MultiResult;
-use znode::proto::{Encode, ErrorCode, EventType, JutePut, MultiHeader, OpCode, Perms, Zxid};
+use znode::__private::proto::multi::MultiResult;
+use znode::__private::proto::{
+    Encode, ErrorCode, EventType, JutePut, MultiHeader, OpCode, Perms, Zxid,
+};
 
 use super::txn::{Change, Txn};
 use crate::core::auth::Schemes;

@@ -5,8 +5,10 @@
 //! while it applied transactions, the snapshot may already contain some effects of a transaction.
 //! This module then applies the remaining effects, and does not notify watchers.
 
-use znode::proto::multi::MultiResult;
-use znode::proto::{DecodeError, Encode, ErrorCode, JutePut, MultiHeader, OpCode, SessionId, Zxid};
+use znode::__private::proto::multi::MultiResult;
+use znode::__private::proto::{
+    DecodeError, Encode, ErrorCode, JutePut, MultiHeader, OpCode, SessionId, Zxid,
+};
 
 use super::apply::{Applier, Outcome, put_body};
 use crate::core::Replica;

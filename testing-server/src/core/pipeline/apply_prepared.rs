@@ -1,6 +1,6 @@
 //! Applies transactions that this server has prepared itself, and replies to their clients.
 
-use znode::proto::{SessionId, Zxid};
+use znode::__private::proto::{SessionId, Zxid};
 
 use super::apply::{Applier, Delivery, Outcome, header_error, put_body, put_failed};
 use super::sequence::Sequencer;

@@ -5,8 +5,8 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use znode::proto::requests::{AuthRequest, SaslRequest};
-use znode::proto::{Decoder, ErrorCode, JutePut, Zxid};
+use znode::__private::proto::requests::{AuthRequest, SaslRequest};
+use znode::__private::proto::{Decoder, ErrorCode, JutePut, Zxid};
 
 use crate::core::Replica;
 use crate::core::auth::Identity;

@@ -9,7 +9,7 @@
 //! wants to resume the session is also told only then that the session has ended. If it were told
 //! earlier, it could open a new session and still find nodes of the old one.
 
-use znode::proto::{OpCode, SessionId, Xid, Zxid};
+use znode::__private::proto::{OpCode, SessionId, Xid, Zxid};
 
 use super::sequence::{EpochExhausted, Sequencer};
 use crate::core::ServerCore;

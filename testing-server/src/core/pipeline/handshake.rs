@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use tracing::field::display;
+use znode::__private::proto::{ConnectRequest, ConnectResponse, Decoder, JutePut, SessionId, Xid};
 use znode::Moment;
-use znode::proto::{ConnectRequest, ConnectResponse, Decoder, JutePut, SessionId, Xid};
 
 use crate::core::connection::Phase;
 use crate::core::input::ConnId;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use znode::proto::{Decoder, ErrorCode, OpCode, RequestHeader, Zxid};
+use znode::__private::proto::{Decoder, ErrorCode, OpCode, RequestHeader, Zxid};
 
 use super::queue::Work;
 use crate::core::connection::{Connection, Phase};

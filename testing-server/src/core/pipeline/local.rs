@@ -6,10 +6,10 @@
 
 use std::time::Duration;
 
+use znode::__private::proto::multi::MultiOp;
+use znode::__private::proto::requests::CreateRequest;
+use znode::__private::proto::{Decoder, ErrorCode, OpCode};
 use znode::Moment;
-use znode::proto::multi::MultiOp;
-use znode::proto::requests::CreateRequest;
-use znode::proto::{Decoder, ErrorCode, OpCode};
 
 use super::prepare::read_multi;
 use crate::core::connection::Phase;

@@ -18,7 +18,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use znode::proto::{OpCode, Xid, Zxid};
+use znode::__private::proto::{OpCode, Xid, Zxid};
 
 use super::queue::{Received, RequestQueue, Started, Work};
 use crate::core::connection::{Connection, Phase};

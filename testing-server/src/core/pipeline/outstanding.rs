@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use znode::proto::Zxid;
+use znode::__private::proto::Zxid;
 
 use crate::core::tree::acl_cache::{AclCache, AclId};
 use crate::core::tree::digest::{Meta, share};

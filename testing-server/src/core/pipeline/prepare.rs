@@ -3,11 +3,11 @@
 
 use std::borrow::Cow;
 
-use znode::proto::requests::{
+use znode::__private::proto::requests::{
     CheckVersionRequest, CreateRequest, CreateTtlRequest, DeleteRequest, SetAclRequest,
     SetDataRequest,
 };
-use znode::proto::{AclRecord, ErrorCode, OpCode, Perms, SessionId, Version, Zxid};
+use znode::__private::proto::{AclRecord, ErrorCode, OpCode, Perms, SessionId, Version, Zxid};
 use znode::{Moment, path};
 
 use super::outstanding::{NodeState, Outstanding};

@@ -3,8 +3,8 @@
 
 use std::collections::VecDeque;
 
+use znode::__private::proto::{ErrorCode, OpCode, Xid, Zxid};
 use znode::Moment;
-use znode::proto::{ErrorCode, OpCode, Xid, Zxid};
 
 /// When the requests that have not started have this size in bytes, the server stops reading their
 /// connection. Until then, it receives the pings behind them.

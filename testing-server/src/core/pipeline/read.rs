@@ -2,9 +2,9 @@
 
 use std::borrow::Cow;
 
-use znode::proto::multi::{MultiOp, MultiRequest};
-use znode::proto::requests::PathRequest;
-use znode::proto::{Decoder, ErrorCode, JutePut, MultiHeader, OpCode, Perms, Xid};
+use znode::__private::proto::multi::{MultiOp, MultiRequest};
+use znode::__private::proto::requests::PathRequest;
+use znode::__private::proto::{Decoder, ErrorCode, JutePut, MultiHeader, OpCode, Perms, Xid};
 
 use crate::core::Replica;
 use crate::core::auth::Identity;

@@ -4,8 +4,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use znode::__private::proto::{SessionId, Xid};
 use znode::Moment;
-use znode::proto::{SessionId, Xid};
 
 use super::sequence::{EpochExhausted, Sequencer};
 use super::txn::Change;

@@ -2,9 +2,9 @@
 
 use std::fmt::Display;
 
+use znode::__private::proto::requests::ReconfigRequest;
+use znode::__private::proto::{ErrorCode, SessionId, Xid, Zxid};
 use znode::Moment;
-use znode::proto::requests::ReconfigRequest;
-use znode::proto::{ErrorCode, SessionId, Xid, Zxid};
 
 use super::sequence::Sequencer;
 use super::txn::Change;

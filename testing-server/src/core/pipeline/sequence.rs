@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use znode::proto::{ErrorCode, FRAME_LEN_MAX, SessionId, Xid, Zxid};
+use znode::__private::proto::{ErrorCode, FRAME_LEN_MAX, SessionId, Xid, Zxid};
 
 use super::prepare::Preparer;
 use super::txn::{Change, Prepared, Txn};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use znode::proto::{ErrorCode, OpCode, SessionId, Zxid};
+use znode::__private::proto::{ErrorCode, OpCode, SessionId, Zxid};
 
 use crate::core::outbox::ReplyTo;
 use crate::core::tree::NewNode;

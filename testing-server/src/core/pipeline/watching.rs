@@ -2,8 +2,10 @@
 
 use std::borrow::Cow;
 
-use znode::proto::requests::{SetWatches2Request, SetWatchesRequest, WatchesRequest};
-use znode::proto::{Decoder, ErrorCode, EventType, JutePut, OpCode, Perms, WatcherType, Zxid};
+use znode::__private::proto::requests::{SetWatches2Request, SetWatchesRequest, WatchesRequest};
+use znode::__private::proto::{
+    Decoder, ErrorCode, EventType, JutePut, OpCode, Perms, WatcherType, Zxid,
+};
 
 use super::read::path;
 use crate::core::Replica;
@@ -138,7 +140,7 @@ impl Replica {
     }
 }
 
-fn read<'a, T: znode::proto::Decode<'a>>(body: &'a [u8]) -> Result<T, ErrorCode> {
+fn read<'a, T: znode::__private::proto::Decode<'a>>(body: &'a [u8]) -> Result<T, ErrorCode> {
     Decoder::new(body).read().map_err(|_| ErrorCode::MarshallingError)
 }
 

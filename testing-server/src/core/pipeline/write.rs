@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use znode::proto::requests::{
+use znode::__private::proto::requests::{
     CreateRequest, CreateTtlRequest, DeleteRequest, ReconfigRequest, SetAclRequest, SetDataRequest,
 };
-use znode::proto::{DecodeError, Decoder, ErrorCode, OpCode, SessionId, Xid, Zxid};
+use znode::__private::proto::{DecodeError, Decoder, ErrorCode, OpCode, SessionId, Xid, Zxid};
 
 use super::prepare::{InvalidMulti, read_multi};
 use super::queue::Work;

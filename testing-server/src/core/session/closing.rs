@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use znode::__private::proto::{SessionId, Xid, Zxid};
 use znode::Moment;
-use znode::proto::{SessionId, Xid, Zxid};
 
 use crate::core::outbox::ReplyTo;
 

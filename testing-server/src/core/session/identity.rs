@@ -1,6 +1,6 @@
 //! Session ids and passwords, computed exactly as in Apache ZooKeeper.
 
-use znode::proto::SessionId;
+use znode::__private::proto::SessionId;
 
 /// The length of a password in bytes.
 pub(crate) const PASSWORD_LEN: usize = 16;

@@ -34,8 +34,8 @@ pub(crate) mod identity;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use znode::__private::proto::SessionId;
 use znode::Moment;
-use znode::proto::SessionId;
 
 use crate::core::input::ConnId;
 use crate::core::tree::slab::Slab;

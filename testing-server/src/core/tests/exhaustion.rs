@@ -6,7 +6,7 @@
 //! snapshots in `core/log/tests`, connections from one address in `limits`, and throttled requests
 //! in `throttle`.
 
-use znode::proto::requests::{AddWatchRequest, CheckVersionRequest, SetWatchesRequest};
+use znode::__private::proto::requests::{AddWatchRequest, CheckVersionRequest, SetWatchesRequest};
 
 use super::*;
 use crate::core::pipeline::read::MULTI_READ_LEN_MAX;
@@ -60,7 +60,7 @@ fn multi_can_fill_a_frame_of_the_maximum_length() {
     let (mut world, good, bad) = start();
     // The smallest operation, repeated as often as a frame allows.
     let check = || MultiOp::Check(CheckVersionRequest { path: "/".into(), version: Version::ANY });
-    let count = znode::proto::FRAME_LEN_MAX / 18 - 10;
+    let count = znode::__private::proto::FRAME_LEN_MAX / 18 - 10;
     let ops: Vec<_> = (0..count).map(|_| check()).collect();
     let zxid = world.core.replica.last_processed;
     let answer = world.call(bad, OpCode::Multi, &MultiRequest { ops });
@@ -232,7 +232,7 @@ fn invalid_paths_are_refused_and_long_valid_paths_are_accepted() {
             "{path:?}: {error:?}"
         );
     }
-    let long = format!("/{}", "x".repeat(znode::proto::FRAME_LEN_MAX - 200));
+    let long = format!("/{}", "x".repeat(znode::__private::proto::FRAME_LEN_MAX - 200));
     world.create(bad, &long);
     assert_eq!(world.children(good, "/").len(), 3);
     world.delete(bad, &long);
@@ -249,6 +249,6 @@ fn reply_can_exceed_the_maximum_frame_length() {
         world.create(bad, &format!("/many/{name}{i}"));
     }
     let listed = world.call(good, OpCode::GetChildren, &read("/many", false));
-    assert!(listed.body.len() > znode::proto::FRAME_LEN_MAX);
+    assert!(listed.body.len() > znode::__private::proto::FRAME_LEN_MAX);
     is_served(&mut world, good);
 }

@@ -28,15 +28,15 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use znode::Moment;
-use znode::proto::multi::{MultiOp, MultiRequest};
-use znode::proto::replies::*;
-use znode::proto::requests::*;
-use znode::proto::{
+use znode::__private::proto::multi::{MultiOp, MultiRequest};
+use znode::__private::proto::replies::*;
+use znode::__private::proto::requests::*;
+use znode::__private::proto::{
     AclRecord, ConnectRequest, ConnectResponse, Decode, Decoder, Encode, ErrorCode, EventType,
     JutePut, OpCode, Perms, ReplyHeader, RequestHeader, SessionId, Stat, Version, WatcherEvent,
     Xid, Zxid,
 };
+use znode::Moment;
 
 use super::input::{ConnId, Input};
 use super::outbox::{Outbox, Output};

@@ -1,6 +1,6 @@
 //! Tests of multi: atomic changes, one zxid, and results that identify the failed operation.
 
-use znode::proto::multi::{MultiOp, MultiRequest, MultiResponse, MultiResult};
+use znode::__private::proto::multi::{MultiOp, MultiRequest, MultiResponse, MultiResult};
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! Tests of quotas: the computation of usage, and the enforcement of hard limits.
 
-use znode::proto::multi::{MultiResponse, MultiResult};
+use znode::__private::proto::multi::{MultiResponse, MultiResult};
 
 use super::*;
 

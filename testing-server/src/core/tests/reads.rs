@@ -1,7 +1,7 @@
 //! Tests of reads: permissions, null data, missing nodes, and other requests that change nothing.
 
-use znode::proto::MultiHeader;
-use znode::proto::multi::{MultiOp, MultiRequest, MultiResponse, MultiResult};
+use znode::__private::proto::MultiHeader;
+use znode::__private::proto::multi::{MultiOp, MultiRequest, MultiResponse, MultiResult};
 
 use super::*;
 

@@ -1,7 +1,7 @@
 //! Tests that a server restored from files has the same state as before.
 
 use proptest::prelude::*;
-use znode::proto::requests::CheckVersionRequest;
+use znode::__private::proto::requests::CheckVersionRequest;
 
 use super::*;
 use crate::core::log::record::Logged;

@@ -2,7 +2,7 @@
 //! pending writes.
 
 use proptest::prelude::*;
-use znode::proto::multi::{MultiOp, MultiRequest};
+use znode::__private::proto::multi::{MultiOp, MultiRequest};
 
 use super::super::settings::OUTSTANDING_MAX;
 use super::*;

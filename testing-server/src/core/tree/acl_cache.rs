@@ -2,7 +2,7 @@
 //! list is stored only once, together with the number of references to it.
 
 use hashbrown::HashTable;
-use znode::proto::{AclRecord, Perms};
+use znode::__private::proto::{AclRecord, Perms};
 
 use super::index::PathHasher;
 use super::slab::Slab;

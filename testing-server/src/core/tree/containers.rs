@@ -1,7 +1,7 @@
 //! The owner of a node as a number. ZooKeeper stores in this number whether a node is ephemeral, is
 //! a container, or has a time to live.
 
-use znode::proto::SessionId;
+use znode::__private::proto::SessionId;
 
 /// The owner value of a container.
 const CONTAINER: i64 = i64::MIN;

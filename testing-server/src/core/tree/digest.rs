@@ -7,7 +7,7 @@
 //! predicted for each transaction, the CRC of path and data is stored with the node. The cost of
 //! changing only the metadata then does not depend on the size of the data.
 
-use znode::proto::Zxid;
+use znode::__private::proto::Zxid;
 
 use super::node::{DataNode, NodeId};
 use super::slab::Slab;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use znode::proto::SessionId;
+use znode::__private::proto::SessionId;
 
 use super::node::NodeId;
 

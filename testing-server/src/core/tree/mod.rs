@@ -33,7 +33,7 @@ mod model_tests;
 
 use std::collections::BTreeSet;
 
-use znode::proto::{AclRecord, Perms, Zxid};
+use znode::__private::proto::{AclRecord, Perms, Zxid};
 
 use acl_cache::{AclCache, AclId};
 use containers::OwnerKind;
@@ -461,7 +461,7 @@ fn new_node(image: Image, acl: AclId, owner: i64, parent: NodeId) -> DataNode {
 mod tests {
     use super::*;
 
-    fn stat(tree: &Tree, path: &str) -> znode::proto::Stat {
+    fn stat(tree: &Tree, path: &str) -> znode::__private::proto::Stat {
         tree.node(path.as_bytes()).unwrap().stat()
     }
 

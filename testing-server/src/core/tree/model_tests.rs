@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
-use znode::proto::{EventType, SessionId, Stat, Version, Zxid};
+use znode::__private::proto::{EventType, SessionId, Stat, Version, Zxid};
 
 use super::watches::{Modes, Watches};
 use super::*;

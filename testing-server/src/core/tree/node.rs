@@ -1,6 +1,6 @@
 //! A node of the tree, which ZooKeeper's source calls `DataNode`.
 
-use znode::proto::{SessionId, Stat, Version, Zxid};
+use znode::__private::proto::{SessionId, Stat, Version, Zxid};
 
 use super::acl_cache::AclId;
 use super::containers::OwnerKind;

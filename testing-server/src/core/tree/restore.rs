@@ -3,7 +3,7 @@
 //! The log may contain transactions whose effects are already in the snapshot. So each operation in
 //! this file has the same result if it is applied a second time.
 
-use znode::proto::Zxid;
+use znode::__private::proto::Zxid;
 
 use super::acl_cache::AclId;
 use super::node::{DataNode, Image};

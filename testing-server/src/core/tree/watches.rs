@@ -4,7 +4,7 @@ mod crowded;
 
 use std::num::NonZeroU8;
 
-use znode::proto::{EventType, WatcherType};
+use znode::__private::proto::{EventType, WatcherType};
 
 use super::index::{PathHasher, PathIndex};
 use super::parent;

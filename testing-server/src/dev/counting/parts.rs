@@ -2,7 +2,7 @@
 
 use std::hint::black_box;
 
-use znode::proto::{EventType, Zxid};
+use znode::__private::proto::{EventType, Zxid};
 
 use super::Work;
 use super::server::{CountedServer, DATA, NODES, path};

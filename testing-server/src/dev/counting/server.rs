@@ -2,13 +2,15 @@
 
 use std::net::SocketAddr;
 
-use znode::Moment;
-use znode::proto::multi::{MultiOp, MultiRequest};
-use znode::proto::requests::{CreateRequest, DeleteRequest, ReadRequest, SetDataRequest};
-use znode::proto::{
+use znode::__private::proto::multi::{MultiOp, MultiRequest};
+use znode::__private::proto::requests::{
+    CreateRequest, DeleteRequest, ReadRequest, SetDataRequest,
+};
+use znode::__private::proto::{
     AclRecord, ConnectRequest, Decoder, Encode, ErrorCode, JutePut, OpCode, Perms, ReplyHeader,
     RequestHeader, SessionId, Version, Xid, Zxid,
 };
+use znode::Moment;
 
 use super::Work;
 use crate::core::ServerCore;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use znode::Random;
+use znode::__private::Random;
 
 /// The unit that a disk writes either completely or not at all.
 const SECTOR_LEN: usize = 512;

@@ -28,7 +28,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use crate::io::disk::storage::{Storage, StoredFile};
 use content::Content;
 use names::{Entry, Names};
-use znode::Random;
+use znode::__private::Random;
 
 /// A simulated disk. All clones share the same data.
 #[derive(Debug, Clone)]

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use znode::Random;
+use znode::__private::Random;
 
 use super::FileId;
 

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use znode::proto::multi::{MultiOp, MultiRequest};
-use znode::proto::requests::{
+use znode::__private::proto::multi::{MultiOp, MultiRequest};
+use znode::__private::proto::requests::{
     AddWatchRequest, CheckVersionRequest, CreateRequest, CreateTtlRequest, DeleteRequest,
     PathRequest, ReadRequest, SetAclRequest, SetDataRequest,
 };
-use znode::proto::{
+use znode::__private::proto::{
     AclRecord, ConnectRequest, Decoder, ErrorCode, FRAME_LEN_MAX, JutePut, OpCode, Perms,
     RequestHeader, Version, Xid,
 };
@@ -192,7 +192,7 @@ fn some_multi<'a>(from: &mut Choices<'a>) -> MultiRequest<'a> {
 /// An empty request body.
 struct Nothing;
 
-impl znode::proto::Encode for Nothing {
+impl znode::__private::proto::Encode for Nothing {
     fn encode(&self, _out: &mut Vec<u8>) {}
 }
 

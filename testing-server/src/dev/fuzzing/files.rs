@@ -1,6 +1,6 @@
 //! Fuzz targets for the files that a server reads: its own files, and those of administrators.
 
-use znode::proto::{JutePut, Zxid};
+use znode::__private::proto::{JutePut, Zxid};
 
 use super::Choices;
 use super::world::check_snapshot;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use znode::__private::proto::{JutePut, Zxid};
 use znode::Moment;
-use znode::proto::{JutePut, Zxid};
 
 use super::Choices;
 use super::world::check_snapshot;
@@ -303,11 +303,12 @@ pub(super) fn packets(bytes: &[u8]) {
     let (whole, how) = split(rest, rest.len().max(1));
     assert_eq!(split(rest, step), (whole.clone(), how), "in pieces of {step}");
     for range in whole {
-        let mut from = znode::proto::Decoder::new(&rest[range]);
+        let mut from = znode::__private::proto::Decoder::new(&rest[range]);
         if let Ok(packet) = from.read::<QuorumPacket<'_>>() {
             let mut again = Vec::new();
             again.put(&packet);
-            let again = znode::proto::Decoder::new(&again).read::<QuorumPacket<'_>>().is_ok();
+            let again =
+                znode::__private::proto::Decoder::new(&again).read::<QuorumPacket<'_>>().is_ok();
             assert!(again, "a written packet can be read");
             let _ = Forwarded::read(&packet);
         }

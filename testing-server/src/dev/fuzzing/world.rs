@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use znode::Moment;
-use znode::proto::requests::{PathRequest, ReadRequest};
-use znode::proto::{
+use znode::__private::proto::requests::{PathRequest, ReadRequest};
+use znode::__private::proto::{
     ConnectRequest, ConnectResponse, Decoder, Encode, ErrorCode, JutePut, OpCode, ReplyHeader,
     RequestHeader, SessionId, Xid, Zxid,
 };
+use znode::Moment;
 
 use crate::core::input::{ConnId, Input};
 use crate::core::log::record::Logged;

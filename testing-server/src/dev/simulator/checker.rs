@@ -1,6 +1,6 @@
 //! Checks the simulated servers after each step and at the end of a run.
 
-use znode::proto::Zxid;
+use znode::__private::proto::Zxid;
 
 use super::world::{Server, World};
 use crate::core::ServerCore;

@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use znode::Moment;
-use znode::proto::{
+use znode::__private::proto::{
     ConnectRequest, ConnectResponse, Decoder, Encode, ErrorCode, JutePut, OpCode, ReplyHeader,
     RequestHeader, SessionId, WatcherEvent, Xid, Zxid,
 };
+use znode::Moment;
 
 use super::late_writes::{LostWrites, Step};
 use super::oracle::Oracle;

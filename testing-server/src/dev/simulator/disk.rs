@@ -4,8 +4,8 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use znode::Random;
-use znode::proto::Zxid;
+use znode::__private::Random;
+use znode::__private::proto::Zxid;
 
 use crate::core::Replica;
 use crate::core::input::{ConfigKind, EpochKind};

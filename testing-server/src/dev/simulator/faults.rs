@@ -8,7 +8,7 @@ use crate::core::ServerCore;
 use crate::core::input::Input;
 use crate::ensemble::quorum::Sid;
 use crate::ensemble::quorum::member::Role;
-use znode::proto::requests::ReconfigRequest;
+use znode::__private::proto::requests::ReconfigRequest;
 
 impl World {
     /// Begins or ends a random fault.

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use znode::proto::{ConnectRequest, JutePut, SessionId, Zxid};
+use znode::__private::proto::{ConnectRequest, JutePut, SessionId, Zxid};
 
 use super::world::{Layout, World};
 use crate::core::ServerCore;

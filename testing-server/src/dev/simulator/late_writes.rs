@@ -7,14 +7,14 @@
 
 use std::time::Duration;
 
-use znode::Moment;
-use znode::Random;
-use znode::proto::multi::{MultiOp, MultiRequest};
-use znode::proto::replies::{DataReply, NamesReply};
-use znode::proto::requests::{CreateRequest, ReadRequest, SetDataRequest};
-use znode::proto::{
+use znode::__private::Random;
+use znode::__private::proto::multi::{MultiOp, MultiRequest};
+use znode::__private::proto::replies::{DataReply, NamesReply};
+use znode::__private::proto::requests::{CreateRequest, ReadRequest, SetDataRequest};
+use znode::__private::proto::{
     AclRecord, Decoder, Encode, ErrorCode, JutePut, OpCode, Perms, SessionId, Version,
 };
+use znode::Moment;
 
 use super::oracle::Oracle;
 use super::requests::{ExpectedReply, Request};

@@ -4,8 +4,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use znode::proto::requests::{AuthRequest, CreateRequest, DeleteRequest};
-use znode::proto::{
+use znode::__private::proto::requests::{AuthRequest, CreateRequest, DeleteRequest};
+use znode::__private::proto::{
     AclRecord, ConnectRequest, Encode, ErrorCode, FRAME_LEN_MAX, JutePut, OpCode, Perms,
     RequestHeader, SessionId, Version, Xid, Zxid,
 };

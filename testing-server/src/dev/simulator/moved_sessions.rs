@@ -3,9 +3,11 @@
 
 use std::time::Duration;
 
-use znode::proto::multi::{MultiOp, MultiRequest};
-use znode::proto::requests::{CreateRequest, DeleteRequest, ReadRequest, SetDataRequest};
-use znode::proto::{
+use znode::__private::proto::multi::{MultiOp, MultiRequest};
+use znode::__private::proto::requests::{
+    CreateRequest, DeleteRequest, ReadRequest, SetDataRequest,
+};
+use znode::__private::proto::{
     AclRecord, ConnectRequest, Encode, ErrorCode, JutePut, OpCode, Perms, RequestHeader, SessionId,
     Version, Xid, Zxid,
 };

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use znode::proto::{SessionId, Zxid};
+use znode::__private::proto::{SessionId, Zxid};
 
 use crate::core::log::record::{Body, Logged};
 use crate::ensemble::quorum::QuorumConfig;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use znode::__private::proto::requests::ReconfigRequest;
+use znode::__private::proto::{ErrorCode, Zxid};
 use znode::Moment;
-use znode::proto::requests::ReconfigRequest;
-use znode::proto::{ErrorCode, Zxid};
 
 use super::world::{Layout, World};
 use crate::core::ServerCore;

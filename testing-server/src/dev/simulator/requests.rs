@@ -1,11 +1,11 @@
 //! The random requests of a simulated client.
 
-use znode::Random;
-use znode::proto::requests::{
+use znode::__private::Random;
+use znode::__private::proto::requests::{
     AuthRequest, CreateRequest, DeleteRequest, PathRequest, ReadRequest, SaslRequest,
     SetDataRequest,
 };
-use znode::proto::{AclRecord, Encode, OpCode, Perms, Version, Zxid};
+use znode::__private::proto::{AclRecord, Encode, OpCode, Perms, Version, Zxid};
 
 use super::late_writes::Step;
 use super::oracle::Oracle;

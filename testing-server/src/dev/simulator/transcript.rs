@@ -1,6 +1,6 @@
 //! Describes the messages between servers as text.
 
-use znode::proto::{Decoder, OpCode, Zxid};
+use znode::__private::proto::{Decoder, OpCode, Zxid};
 
 use crate::core::input::LinkKind;
 use crate::core::log::record::Logged;

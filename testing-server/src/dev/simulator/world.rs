@@ -5,8 +5,8 @@ mod servers;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use znode::__private::Random;
 use znode::Moment;
-use znode::Random;
 
 use super::client::Client;
 use super::disk::Disk;

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
-use znode::proto::{Decoder, JutePut};
+use znode::__private::proto::{Decoder, JutePut};
 
 use crate::core::input::ConnId;
 use crate::ensemble::quorum::Sid;
@@ -306,7 +306,7 @@ fn greeting(me: Sid, addresses: &[MemberAddress]) -> Vec<u8> {
 /// Decodes a greeting. Returns the number and the addresses of the server that has sent it.
 fn read_greeting(bytes: &[u8]) -> Result<(Sid, Vec<(String, u16)>), String> {
     let mut from = Decoder::new(bytes);
-    let text = |error: znode::proto::DecodeError| error.to_string();
+    let text = |error: znode::__private::proto::DecodeError| error.to_string();
 
     let version: i64 = from.read().map_err(text)?;
     if version != VERSION_1 && version != VERSION_2 {

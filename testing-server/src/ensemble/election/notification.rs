@@ -1,6 +1,6 @@
 //! The messages that servers send to each other during an election.
 
-use znode::proto::{Decoder, JutePut, Zxid};
+use znode::__private::proto::{Decoder, JutePut, Zxid};
 
 use super::vote::{Ballot, ServerState, Vote};
 use crate::ensemble::quorum::Sid;
@@ -31,7 +31,7 @@ impl Notification {
     /// connection can stay open (ZOOKEEPER-3769).
     pub(crate) fn read(bytes: &[u8]) -> Result<Self, String> {
         let mut from = Decoder::new(bytes);
-        let text = |error: znode::proto::DecodeError| error.to_string();
+        let text = |error: znode::__private::proto::DecodeError| error.to_string();
 
         let state: i32 = from.read().map_err(text)?;
         let state =

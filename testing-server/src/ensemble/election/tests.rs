@@ -1,6 +1,6 @@
 //! Tests of elections with messages that arrive in any order.
 
-use znode::Random;
+use znode::__private::Random;
 
 use super::*;
 use crate::ensemble::quorum::QuorumConfig;

@@ -1,6 +1,6 @@
 //! Votes, and the comparison of two votes.
 
-use znode::proto::Zxid;
+use znode::__private::proto::Zxid;
 
 use crate::ensemble::quorum::Sid;
 

@@ -1,6 +1,6 @@
 //! Passes events on connections between servers to the election, the leader or the learner.
 
-use znode::proto::Decoder;
+use znode::__private::proto::Decoder;
 
 use super::roles::Handler;
 use super::{PeerState, QuorumPeer, Role};

@@ -29,8 +29,8 @@ pub(crate) mod status;
 
 use std::time::Duration;
 
+use znode::__private::proto::Zxid;
 use znode::Moment;
-use znode::proto::Zxid;
 
 use crate::core::Replica;
 use crate::core::input::{ConnId, EpochKind};

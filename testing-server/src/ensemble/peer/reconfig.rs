@@ -12,7 +12,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use znode::proto::Zxid;
+use znode::__private::proto::Zxid;
 
 use super::PeerState;
 use crate::core::Replica;

@@ -3,8 +3,8 @@
 
 use std::borrow::Cow;
 
+use znode::__private::proto::Zxid;
 use znode::Moment;
-use znode::proto::Zxid;
 
 use super::{PeerState, QuorumPeer, ReadOnlyMode};
 use crate::core::Replica;

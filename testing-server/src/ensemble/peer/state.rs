@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use znode::__private::proto::Zxid;
 use znode::Moment;
-use znode::proto::Zxid;
 
 use super::{Epochs, PeerSettings};
 use crate::core::Replica;

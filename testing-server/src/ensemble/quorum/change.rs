@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use znode::proto::Zxid;
-use znode::proto::requests::ReconfigRequest;
+use znode::__private::proto::Zxid;
+use znode::__private::proto::requests::ReconfigRequest;
 
 use super::member::{Member, Role};
 use super::text::{InvalidConfig, number, parse};
@@ -207,7 +207,7 @@ fn is_loopback_or_wildcard(host: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use znode::proto::ErrorCode;
+    use znode::__private::proto::ErrorCode;
 
     use super::super::text::print;
     use super::*;

@@ -13,7 +13,7 @@ pub(crate) mod text;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use znode::proto::Zxid;
+use znode::__private::proto::Zxid;
 
 use member::Member;
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write as _};
 use std::path::Path;
 
-use znode::proto::{ErrorCode, Zxid};
+use znode::__private::proto::{ErrorCode, Zxid};
 
 use super::member::InvalidMember;
 use super::{QuorumConfig, Sid};

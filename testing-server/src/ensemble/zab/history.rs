@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::fmt;
 
 use bytes::Bytes;
-use znode::proto::Zxid;
+use znode::__private::proto::Zxid;
 
 /// How much memory a [`CommittedLog`] may use, in bytes for each transaction that it may contain:
 /// 31 MiB for 500 transactions. Without this limit, 500 transactions of 10 MB each would occupy 5

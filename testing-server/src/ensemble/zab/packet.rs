@@ -2,8 +2,10 @@
 
 use std::borrow::Cow;
 
-use znode::proto::{Decode, DecodeError, Decoder, Encode, IdRecord, JutePut, SessionId, Xid, Zxid};
-use znode::record;
+use znode::__private::proto::{
+    Decode, DecodeError, Decoder, Encode, IdRecord, JutePut, SessionId, Xid, Zxid,
+};
+use znode::__private::record;
 
 /// The protocol version that learners and leaders report.
 pub(crate) const PROTOCOL: i32 = 0x1_0000;

@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use znode::proto::{AclRecord, DecodeError, Decoder, FRAME_LEN_MAX, SessionId};
+use znode::__private::proto::{AclRecord, DecodeError, Decoder, FRAME_LEN_MAX, SessionId};
 
 use super::packet::{Kind, SNAPSHOT_END};
 use crate::core::log::record::PathBytes;
@@ -282,7 +282,7 @@ impl Part {
 mod tests {
     use std::borrow::Cow;
 
-    use znode::proto::{JutePut, Xid, Zxid};
+    use znode::__private::proto::{JutePut, Xid, Zxid};
 
     use super::*;
     use crate::ensemble::zab::packet::{Forwarded, RequestInfo, put};

@@ -6,13 +6,13 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use znode::Moment;
-use znode::Random;
-use znode::proto::requests::{CreateRequest, DeleteRequest, SetDataRequest};
-use znode::proto::{
+use znode::__private::Random;
+use znode::__private::proto::requests::{CreateRequest, DeleteRequest, SetDataRequest};
+use znode::__private::proto::{
     AclRecord, ConnectRequest, Encode, JutePut, OpCode, Perms, RequestHeader, SessionId, Version,
     Xid, Zxid,
 };
+use znode::Moment;
 use znode_tests::support::{given_seed, scale, scaled, size};
 
 use super::directory::{Kind, file, purge};

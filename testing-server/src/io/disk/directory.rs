@@ -3,7 +3,7 @@
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
-use znode::proto::Zxid;
+use znode::__private::proto::Zxid;
 
 use super::snapshot_file::unpacked;
 use super::storage::Storage;

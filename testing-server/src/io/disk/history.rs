@@ -4,7 +4,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use znode::proto::Zxid;
+use znode::__private::proto::Zxid;
 
 use super::DiskOptions;
 use super::directory::{Kind, at, file, files, folder, sync_folder, unusable};

@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 
 use bytes::Bytes;
-use znode::proto::Zxid;
+use znode::__private::proto::Zxid;
 
 use super::directory::{
     DataFileName, Kind, at, files, folder, forget_initial, is_initial, prepare, purge, sync_folder,

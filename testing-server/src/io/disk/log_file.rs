@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Instant;
 
-use znode::proto::Zxid;
+use znode::__private::proto::Zxid;
 
 use super::directory::{Kind, at, file, folder, sync_folder};
 use super::storage::{Storage, StoredFile as _};

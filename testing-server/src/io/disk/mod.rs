@@ -45,7 +45,7 @@ use std::time::{Duration, Instant};
 use std::{io, mem};
 
 use tokio::sync::oneshot;
-use znode::proto::Zxid;
+use znode::__private::proto::Zxid;
 
 use super::engine::Shared;
 use crate::core::input::{ConfigKind, EpochKind};

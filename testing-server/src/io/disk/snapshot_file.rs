@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use flate2::read::MultiGzDecoder;
 use flate2::write::GzEncoder;
-use znode::proto::Zxid;
+use znode::__private::proto::Zxid;
 
 use super::directory::{Kind, at, file, folder, sync_folder};
 use super::storage::{Storage, StoredFile as _};

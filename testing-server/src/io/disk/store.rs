@@ -2,7 +2,7 @@
 
 use std::io;
 
-use znode::proto::Zxid;
+use znode::__private::proto::Zxid;
 
 use super::log_file::LogFile;
 use super::storage::Storage;

@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use znode::proto::Zxid;
+use znode::__private::proto::Zxid;
 
 use super::directory::purge;
 use super::load::load;

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use znode::proto::Zxid;
+use znode::__private::proto::Zxid;
 
 use super::{Engine, Shared};
 use crate::core::input::Input;

@@ -20,9 +20,9 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::Instant;
+use znode::__private::proto::requests::ReconfigRequest;
+use znode::__private::proto::{ErrorCode, SessionId, Zxid};
 use znode::Moment;
-use znode::proto::requests::ReconfigRequest;
-use znode::proto::{ErrorCode, SessionId, Zxid};
 
 use super::disk::Disk;
 use super::output_buffers::{End, OutputBuffers};

@@ -7,8 +7,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::time::{pause, sleep, timeout};
+use znode::__private::proto::Zxid;
 use znode::CreateMode;
-use znode::proto::Zxid;
 
 use super::switchboard::Switchboard;
 use super::tcp::TcpPeers;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::sign::SingleCertAndKey;
-use znode::tls_trust::Trust;
+use znode::__private::tls_trust::Trust;
 
 use super::options::{ServerTls, ServerTlsError};
 use super::stores::{Content, Store};

@@ -12,7 +12,7 @@ use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
     SignatureScheme,
 };
-use znode::tls_trust::{Trust, Usage, check_configured};
+use znode::__private::tls_trust::{Trust, Usage, check_configured};
 
 /// Accepts the certificates that webpki accepts, and also every certificate that is itself in the
 /// trust store. webpki refuses the self-signed certificates of `openssl req -x509`, because they

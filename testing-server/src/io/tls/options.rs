@@ -190,7 +190,7 @@ pub(crate) fn cipher_suites() -> Result<Vec<String>, ServerTlsError> {
 /// # Errors
 /// The program has not installed a provider.
 pub(super) fn crypto_provider() -> Result<Arc<CryptoProvider>, ServerTlsError> {
-    znode::tls_provider::choose().map_err(|error| ServerTlsError::new("TLS", error))
+    znode::__private::tls_provider::choose().map_err(|error| ServerTlsError::new("TLS", error))
 }
 
 fn java_name(suite: &rustls::SupportedCipherSuite) -> String {

@@ -11,7 +11,7 @@ use std::net::IpAddr;
 use rustls::Error;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio::task::JoinSet;
-use znode::tls_trust::{Trust, host_names};
+use znode::__private::tls_trust::{Trust, host_names};
 
 use super::super::engine::Shared;
 use super::super::known_addresses::KnownAddresses;
@@ -79,7 +79,7 @@ fn hosts(
 #[cfg(test)]
 mod tests {
     use rustls::RootCertStore;
-    use znode::tls_store::read_trusted;
+    use znode::__private::tls_store::read_trusted;
 
     use super::*;
 
@@ -100,7 +100,8 @@ gpLM/ZcnSjO9VKmBS8f2mQ==
     fn certificate_with_a_wildcard_is_valid_for_the_members_that_it_matches() {
         let certificates = read_trusted(WILDCARD.as_bytes(), "").unwrap();
         let certificate = certificates[0].clone();
-        let algorithms = znode::tls_provider::choose().unwrap().signature_verification_algorithms;
+        let algorithms =
+            znode::__private::tls_provider::choose().unwrap().signature_verification_algorithms;
         let trust = Trust::new(RootCertStore::empty(), certificates, true, algorithms).unwrap();
         let members = ["zk1.zk.example.org", "zk1.example.org", "10.0.0.1"].map(str::to_owned);
         let hosts: Vec<_> = hosts(&trust, &certificate, &[], members.into()).into_iter().collect();

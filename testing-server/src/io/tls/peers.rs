@@ -11,9 +11,9 @@ use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
+use znode::__private::tls_trust::Trust;
+use znode::__private::tls_verifier::Verifier;
 use znode::Transport;
-use znode::tls_trust::Trust;
-use znode::tls_verifier::Verifier;
 
 use super::super::engine::Shared;
 use super::super::known_addresses::KnownAddresses;

@@ -1,4 +1,4 @@
-//! Finds a server's certificates and private keys, and reads them with `znode::tls_store`, which
+//! Finds a server's certificates and private keys, and reads them with `znode::__private::tls_store`, which
 //! supports all formats of Java's key stores.
 
 use std::path::{Path, PathBuf};
@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use rustls::RootCertStore;
 use rustls::sign::SingleCertAndKey;
-use znode::limited_file::read_keys;
-use znode::tls_trust::Trust;
-use znode::{Secret, tls_store};
+use znode::__private::limited_file::read_keys;
+use znode::__private::tls_store;
+use znode::__private::tls_trust::Trust;
+use znode::Secret;
 
 use super::options::{ServerTlsError, crypto_provider};
 use crate::io::text_files::decode_value;

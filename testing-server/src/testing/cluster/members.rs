@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use znode::proto::requests::ReconfigRequest;
-use znode::proto::{ErrorCode, Zxid};
+use znode::__private::proto::requests::ReconfigRequest;
+use znode::__private::proto::{ErrorCode, Zxid};
 
 use super::{SERVERS_MAX, TestingCluster, no_such_server, to_sid};
 use crate::config::instance_spec::InstanceSpec;

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use znode::proto::Zxid;
+use znode::__private::proto::Zxid;
 use znode::{Client, ConnectOptions, Connecting, Connector, HostPort};
 
 pub use spec::ClusterSpec;

@@ -6,7 +6,7 @@ use std::time::Duration;
 #[cfg(feature = "simulation")]
 use std::time::SystemTime;
 
-use znode::task::SIMULATED_DOMAIN;
+use znode::__private::task::SIMULATED_DOMAIN;
 
 use crate::Ensemble;
 use crate::config::instance_spec::InstanceSpec;

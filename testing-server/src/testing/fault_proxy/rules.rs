@@ -3,7 +3,7 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use znode::proto::{Decoder, ReplyHeader, Xid};
+use znode::__private::proto::{Decoder, ReplyHeader, Xid};
 
 /// The rules that apply until they are changed.
 #[derive(Debug, Clone, Default)]

@@ -8,8 +8,10 @@ use znode::{Connecting, Connector, HostPort, Zxid};
 
 use super::operator::subtree;
 use super::simulated_link::LinkConnector;
+use super::world::era;
+use crate::World;
+use crate::core::writes::Write;
 use crate::testing::cluster::TestingCluster;
-use crate::{World, Write};
 
 #[derive(Debug, Default)]
 pub(super) struct Eras {
@@ -85,7 +87,7 @@ impl Eras {
     }
 }
 
-/// The result of [`World::connector_for_era`].
+/// The result of [`connector_for_era`](super::world::connector_for_era).
 #[derive(Debug)]
 pub(super) struct EraConnector {
     pub(super) link: LinkConnector,
@@ -97,11 +99,11 @@ impl Connector for EraConnector {
     fn connect(&self, host: &HostPort) -> Connecting {
         let connecting = self.link.connect(host);
         let world = self.world.clone();
-        let era = self.era;
+        let own_era = self.era;
         Box::pin(async move {
             let stream = connecting.await?;
-            let (current_era, _) = world.era();
-            if current_era != era {
+            let (current_era, _) = era(&world);
+            if current_era != own_era {
                 return Err(io::ErrorKind::ConnectionRefused.into());
             }
             Ok(stream)

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use znode::Random;
+use znode::__private::Random;
 
 use super::optional_faults::OptionalFault;
 use crate::LostReply;

@@ -7,7 +7,7 @@ use std::sync::Once;
 use std::time::Duration;
 
 use tracing::subscriber::{NoSubscriber, with_default};
-use znode::task::{Hooks, VirtualClock, replace_hooks, replace_wall_clock};
+use znode::__private::task::{Hooks, VirtualClock, replace_hooks, replace_wall_clock};
 use znode::{ConnectOptions, HostPort};
 
 use super::programs::in_callers_program;

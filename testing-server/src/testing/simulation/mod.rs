@@ -30,7 +30,7 @@ use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
-use znode::Random;
+use znode::__private::Random;
 
 pub use exploration::{Explored, RunningProgram, explore, with_error};
 use exploration::{Explorer, FailedRun, Limits};
@@ -457,7 +457,7 @@ impl Simulation {
     ) -> World {
         let beginning = SystemTime::UNIX_EPOCH + BEGINNING;
         // `Installed` restores the previous clock after the run.
-        znode::task::replace_wall_clock(Some((beginning, tokio::time::Instant::now())));
+        znode::__private::task::replace_wall_clock(Some((beginning, tokio::time::Instant::now())));
 
         let switchboard = Switchboard::default();
         if let Some(recording) = recording.cloned() {

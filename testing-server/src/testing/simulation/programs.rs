@@ -10,7 +10,7 @@ use std::task::{Context, Poll, Waker};
 
 use futures::future::BoxFuture;
 use tokio::sync::Notify;
-use znode::Random;
+use znode::__private::Random;
 
 use super::hooks::count_steps;
 

@@ -13,7 +13,7 @@ use futures::FutureExt;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
-use znode::Random;
+use znode::__private::Random;
 use znode::{SessionId, Transport};
 
 pub(super) use connector::LinkConnector;

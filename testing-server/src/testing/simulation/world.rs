@@ -13,8 +13,8 @@ use futures::future::BoxFuture;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
-use znode::Random;
-use znode::task::boxed_task;
+use znode::__private::Random;
+use znode::__private::task::boxed_task;
 use znode::{Client, ConnectOptions, HostPort, Zxid};
 
 use super::eras::EraConnector;
@@ -25,7 +25,7 @@ use super::operator::Operator;
 use super::programs::Program;
 use super::simulated_link::{Direction, LinkConnector, SimulatedLink};
 use super::timeline::Recording;
-use crate::Write;
+use crate::core::writes::Write;
 use crate::testing::cluster::TestingCluster;
 
 /// A running simulation: its servers, clients, virtual time and random numbers.
@@ -451,41 +451,6 @@ impl World {
         self.lock().injected.clone()
     }
 
-    /// Returns the writes that the ensemble has committed in an era since the previous call, in
-    /// order. The first call starts the recording. Each [`Fault::WipeAll`] or [`Fault::Restore`]
-    /// begins a new era, in which zxids repeat.
-    ///
-    /// This method is for the project's own tests, and outside semver.
-    #[doc(hidden)]
-    pub fn take_writes_of(&self, era: usize) -> Vec<Write> {
-        self.inner.operator.eras().take(self.cluster(), era)
-    }
-
-    /// Returns the new writes of the current era, as `take_writes_of` does.
-    #[doc(hidden)]
-    pub fn take_writes(&self) -> Vec<Write> {
-        self.take_writes_of(self.era().0)
-    }
-
-    /// Returns the number of the current era, and the last transaction of its restored data. The
-    /// writes of the era begin with one for each restored node.
-    ///
-    /// This method is for the project's own tests, and outside semver.
-    #[doc(hidden)]
-    pub fn era(&self) -> (usize, Zxid) {
-        self.inner.operator.eras().current()
-    }
-
-    /// Returns a connector for the link of a client that reaches no server after the current era,
-    /// as if the operator had stopped its program for the restore.
-    ///
-    /// This method is for the project's own tests, and outside semver.
-    #[doc(hidden)]
-    pub fn connector_for_era(&self, client: usize) -> impl znode::Connector + use<> {
-        let link = LinkConnector(Arc::clone(&self.lock().links[client]));
-        EraConnector { link, world: self.clone(), era: self.era().0 }
-    }
-
     /// Makes the run fail, unless it has failed before.
     pub(super) fn fail(&self, why: String) {
         self.inner.failure.get_or_init(|| why);
@@ -506,4 +471,29 @@ impl World {
     pub(super) fn trace(&self) -> u64 {
         self.inner.journal.trace()
     }
+}
+
+/// Returns the writes that the ensemble has committed in an era since the previous call, in
+/// order. The first call starts the recording. Each [`Fault::WipeAll`] or [`Fault::Restore`]
+/// begins a new era, in which zxids repeat.
+pub fn take_writes_of(world: &World, era: usize) -> Vec<Write> {
+    world.inner.operator.eras().take(world.cluster(), era)
+}
+
+/// Returns the new writes of the current era, as `take_writes_of` does.
+pub fn take_writes(world: &World) -> Vec<Write> {
+    take_writes_of(world, era(world).0)
+}
+
+/// Returns the number of the current era, and the last transaction of its restored data. The
+/// writes of the era begin with one for each restored node.
+pub fn era(world: &World) -> (usize, Zxid) {
+    world.inner.operator.eras().current()
+}
+
+/// Returns a connector for the link of a client that reaches no server after the current era,
+/// as if the operator had stopped its program for the restore.
+pub fn connector_for_era(world: &World, client: usize) -> impl znode::Connector + use<> {
+    let link = LinkConnector(Arc::clone(&world.lock().links[client]));
+    EraConnector { link, world: world.clone(), era: era(world).0 }
 }

@@ -17,7 +17,7 @@ use crate::judge::no_mismatch;
 use crate::mixed::FIXED;
 use crate::processes::{Ensemble, IMPATIENT, Kind, UNSYNCED, turn};
 use record::Recorder;
-use znode::Random;
+use znode::__private::Random;
 use znode_tests::support::{given_seed, scale, scaled};
 
 /// The number of operations between two faults, and the number of faults in a history.

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use tokio::task::JoinSet;
-use znode::Random;
+use znode::__private::Random;
 use znode::{
     Client, ConnectOptions, CreateMode, Error, ErrorKind, ReadOp, ReadResult, Stat, Version,
 };

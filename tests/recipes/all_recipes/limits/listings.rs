@@ -2,7 +2,7 @@
 //! recipes can read them.
 
 use futures::future::try_join_all;
-use znode::proto::FRAME_LEN_MAX;
+use znode::__private::proto::FRAME_LEN_MAX;
 use znode::{Client, CreateMode};
 use znode_recipes::{Barrier, Cache, Counter, Group, Mutex, Queue};
 

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures::future::join_all;
 use tokio::time::sleep;
-use znode::task::wall_clock;
+use znode::__private::task::wall_clock;
 use znode::{Client, ConnectOptions, Supervisor};
 use znode_recipes::{
     HotStandby, LeaderLatch, LeaderSelector, LockOptions, Mutex, PeriodicJob, Shift, Term,

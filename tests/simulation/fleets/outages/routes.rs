@@ -8,7 +8,8 @@ use std::time::Duration;
 use tokio::io::{DuplexStream, copy, duplex, sink, split};
 use tokio::sync::watch;
 use tokio::time::timeout;
-use znode::{ConnectString, Connecting, Connector, HostPort, Random, Resolving, Scheme, Transport};
+use znode::__private::Random;
+use znode::{ConnectString, Connecting, Connector, HostPort, Resolving, Scheme, Transport};
 use znode_testing::{ClusterConnector, TestingCluster};
 
 /// How long HAProxy with `retries 3` tries a server that is down.

@@ -1,9 +1,9 @@
 //! Prepares several writes as one transaction, in which either all operations succeed or none has
 //! an effect.
 
-use znode::proto::multi::{MultiOp, MultiRequest};
-use znode::proto::requests::{CreateRequest, CreateTtlRequest};
-use znode::proto::{Decoder, ErrorCode, MultiHeader, OpCode};
+use znode::__private::proto::multi::{MultiOp, MultiRequest};
+use znode::__private::proto::requests::{CreateRequest, CreateTtlRequest};
+use znode::__private::proto::{Decoder, ErrorCode, MultiHeader, OpCode};
 
 use super::{Mode, ModeKind, OwnerKind, Preparer};
 use crate::core::pipeline::txn::Change;

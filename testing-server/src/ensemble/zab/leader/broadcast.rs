@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use znode::proto::Zxid;
+use znode::__private::proto::Zxid;
 
 use super::reconfig::designated_leader;
 use super::{Leader, LeaderRole, LearnerHandler, Phase, Stage};

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use znode::proto::{Decoder, JutePut, Zxid};
+use znode::__private::proto::{Decoder, JutePut, Zxid};
 
 use super::reconfig::discard_unlogged_config;
 use super::{Leader, LeaderRole, LearnerHandler, Phase, Stage};

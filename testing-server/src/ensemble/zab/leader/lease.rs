@@ -2,7 +2,7 @@
 //! leader replies to a `sync` only after a quorum has confirmed that it still leads.
 
 use tracing::field::display;
-use znode::proto::{Decoder, Zxid};
+use znode::__private::proto::{Decoder, Zxid};
 
 use super::{LeaderRole, LearnerHandler, PendingSync, Phase, Stage, SyncFrom, send};
 use crate::core::injected_bugs::Bug;

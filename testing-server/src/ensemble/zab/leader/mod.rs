@@ -27,8 +27,8 @@ pub(crate) use discover::{EPOCH_MAX, put_promise};
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use znode::__private::proto::{SessionId, Zxid};
 use znode::Moment;
-use znode::proto::{SessionId, Zxid};
 
 use crate::core::Replica;
 use crate::core::input::ConnId;

@@ -3,8 +3,8 @@
 
 use std::cmp::Reverse;
 
-use znode::proto::requests::ReconfigRequest;
-use znode::proto::{ErrorCode, JutePut, SessionId, Zxid};
+use znode::__private::proto::requests::ReconfigRequest;
+use znode::__private::proto::{ErrorCode, JutePut, SessionId, Zxid};
 
 use super::{Leader, LeaderRole, LearnerHandler, Proposer};
 use crate::core::Replica;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use znode::proto::{Decoder, ErrorCode, OpCode, SessionId, Zxid};
+use znode::__private::proto::{Decoder, ErrorCode, OpCode, SessionId, Zxid};
 
 use super::{LeaderRole, Proposer, SyncFrom};
 use crate::core::auth::Identity;

@@ -1,7 +1,7 @@
 //! The synchronization phase of the leader: it sends its history to the learners and waits until a
 //! quorum has it.
 
-use znode::proto::{JutePut, Zxid};
+use znode::__private::proto::{JutePut, Zxid};
 
 use super::{LeaderRole, LearnerHandler, Phase, Stage, send};
 use crate::core::injected_bugs::Bug;

@@ -1,7 +1,7 @@
 //! The broadcast phase of a learner: it logs and acknowledges proposals, and applies committed
 //! transactions.
 
-use znode::proto::{JutePut, Zxid};
+use znode::__private::proto::{JutePut, Zxid};
 
 use super::{LearnerRole, Phase};
 use crate::core::injected_bugs::Bug;

@@ -1,8 +1,8 @@
 //! The discovery phase of a learner. The learner connects to its leader, and promises that it will
 //! not follow a leader of an earlier epoch.
 
+use znode::__private::proto::Decoder;
 use znode::Moment;
-use znode::proto::Decoder;
 
 use super::{LearnerRole, Phase};
 use crate::core::injected_bugs::Bug;

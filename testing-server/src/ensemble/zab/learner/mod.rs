@@ -20,8 +20,8 @@ mod synchronize;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use znode::__private::proto::{SessionId, Zxid};
 use znode::Moment;
-use znode::proto::{SessionId, Zxid};
 
 use crate::core::Replica;
 use crate::core::input::ConnId;

@@ -1,6 +1,6 @@
 //! Reconfiguration on a learner, which gets configurations from its leader.
 
-use znode::proto::Decoder;
+use znode::__private::proto::Decoder;
 
 use super::{Activation, LearnerRole, Phase};
 use crate::core::outbox::Outbox;

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use znode::proto::{Decoder, JutePut, OpCode, SessionId, Xid, Zxid};
+use znode::__private::proto::{Decoder, JutePut, OpCode, SessionId, Xid, Zxid};
 
 use super::{LearnerRole, Revalidation};
 use crate::core::auth::Identity;

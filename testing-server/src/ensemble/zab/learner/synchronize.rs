@@ -2,7 +2,7 @@
 //! the disk, and then acknowledges it.
 
 use bytes::Bytes;
-use znode::proto::Zxid;
+use znode::__private::proto::Zxid;
 
 use super::{LearnerRole, Phase};
 use crate::core::Replica;

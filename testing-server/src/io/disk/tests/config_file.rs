@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 
-use znode::proto::Zxid;
+use znode::__private::proto::Zxid;
 
 use super::super::DiskOptions;
 use super::super::config_file::{ConfigFile, load, save};

@@ -15,7 +15,7 @@ use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use znode::proto::{Version, Zxid};
+use znode::__private::proto::{Version, Zxid};
 use znode::{Client, ConnectOptions, CreateMode};
 
 use super::directory::{Kind, file, files, folder};

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use znode::Random;
+use znode::__private::Random;
 
 use super::fault_kind::{FaultKind, Target};
 use super::run_name::RunName;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use znode::Random;
+use znode::__private::Random;
 
 use super::fault_kind::{FaultKind, Target};
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use znode::Random;
+use znode::__private::Random;
 
 use super::fault_kind::{FaultKind, Target};
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use znode::Random;
+use znode::__private::Random;
 
 use super::coverage::Coverage;
 use super::explorer::Explorer;

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use znode::proto::multi::{MultiOp, MultiRequest};
-use znode::proto::{
+use znode::__private::proto::multi::{MultiOp, MultiRequest};
+use znode::__private::proto::{
     ConnectResponse, Decoder, OpCode, ReplyHeader, RequestHeader, WatcherEvent, Xid,
 };
 

@@ -3,14 +3,14 @@
 use std::borrow::Cow;
 use std::collections::VecDeque;
 
-use znode::proto::multi::{MultiOp, MultiRequest};
-use znode::proto::replies::{Create2Reply, PathReply};
-use znode::proto::requests::{
+use znode::__private::proto::multi::{MultiOp, MultiRequest};
+use znode::__private::proto::replies::{Create2Reply, PathReply};
+use znode::__private::proto::requests::{
     AddWatchRequest, CheckVersionRequest, CreateRequest, CreateTtlRequest, DeleteRequest,
     PathRequest, ReadRequest, SetAclRequest, SetDataRequest, SetWatches2Request, SetWatchesRequest,
     WatchesRequest,
 };
-use znode::proto::{
+use znode::__private::proto::{
     ConnectRequest, ConnectResponse, DecodeError, Decoder, ErrorCode, EventType, OpCode,
     ReplyHeader, RequestHeader, SessionId, WatcherEvent, Xid,
 };
@@ -234,7 +234,7 @@ fn shown(data: Option<&[u8]>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use znode::proto::{JutePut, Zxid};
+    use znode::__private::proto::{JutePut, Zxid};
 
     use super::*;
 

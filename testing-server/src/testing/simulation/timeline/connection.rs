@@ -157,7 +157,7 @@ impl Protocol {
 
 #[cfg(test)]
 mod tests {
-    use znode::proto::{ConnectRequest, JutePut, RequestHeader, SessionId, Xid, Zxid};
+    use znode::__private::proto::{ConnectRequest, JutePut, RequestHeader, SessionId, Xid, Zxid};
 
     use super::*;
 

@@ -1,6 +1,6 @@
 //! Describes the messages between servers.
 
-use znode::proto::{DecodeError, Decoder, OpCode};
+use znode::__private::proto::{DecodeError, Decoder, OpCode};
 
 use super::client_messages::{request, unreadable};
 use super::records::Description;
@@ -89,7 +89,7 @@ fn paths(body: &Body<'_>) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use znode::proto::{JutePut, SessionId, Xid, Zxid};
+    use znode::__private::proto::{JutePut, SessionId, Xid, Zxid};
 
     use super::*;
     use crate::core::log::record::TxnHeader;

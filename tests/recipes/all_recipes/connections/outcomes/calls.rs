@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures::future::LocalBoxFuture;
 use tokio::sync::Notify;
+use znode::__private::ClientInternals;
 use znode::CreateMode::{Persistent, PersistentSequential};
 use znode::{
     AddWatchMode, Client, Error, ErrorKind, Op, Parents, Quota, RetryPolicy, Supervisor,

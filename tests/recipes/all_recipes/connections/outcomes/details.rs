@@ -2,6 +2,7 @@
 
 use std::future::ready;
 
+use znode::__private::advance_sequence;
 use znode::CreateMode::Persistent;
 use znode::{Acl, Client, Error, ErrorKind, Op, Outcome, RetryPolicy, Tree, Version};
 use znode_recipes::{LockErrorKind, MultiLock, Mutex, RecipeError};
@@ -102,7 +103,7 @@ async fn refusal_of_the_first_write_stays_rejected() {
         client.delete_all("/closed").await.unwrap_err(),
         client.delete_guaranteed("/closed/child").await.unwrap_err(),
         // The command's import goes on after this refusal.
-        client.advance_sequence("/closed", 9).await.unwrap_err(),
+        advance_sequence(&client, "/closed", 9).await.unwrap_err(),
     ] {
         assert_eq!((error.kind(), error.outcome()), (ErrorKind::NoAuth, Outcome::Rejected));
     }

@@ -3,7 +3,8 @@
 use std::future::{pending, ready};
 use std::time::{Duration, UNIX_EPOCH};
 
-use znode::task::wall_clock;
+use znode::__private::ClientInternals;
+use znode::__private::task::wall_clock;
 use znode_recipes::PeriodicJob;
 use znode_tests::support::{spawn, with_wall_clock};
 

@@ -1,0 +1,98 @@
+//! What only the packages of this project use. It is no interface, and changes without notice.
+
+pub use crate::__record as record;
+pub use crate::client::internals::ClientInternals;
+pub use crate::connect::config::{
+    config_from_values, ensemble_of, values as config_values, values_of,
+};
+pub use crate::connect::options::connect::{check_secrets, server_status};
+pub use crate::connect::options::service::contender_name;
+pub use crate::error::whole_call::{may_have_changed, set_earlier_effect, with_caller_index};
+pub use crate::error::{is_parent_missing, refusals, with_advice};
+pub use crate::framework::after_sync::{find_own, find_own_sequential, read_after_sync};
+pub use crate::framework::containers::with_container_mode;
+pub use crate::framework::ephemeral_budget::Reservation;
+pub use crate::framework::late::{LATE_MAX, SendMark};
+pub use crate::framework::parents::ensure_path_reporting;
+pub use crate::framework::resends::Resends;
+pub use crate::framework::sequence_counter::{advance_sequence, sequence_counter};
+pub use crate::framework::sweeper::{CleanupOp, OrphanNode, Ownership};
+pub use crate::framework::witness::node::{MakeParent, Witness};
+pub use crate::framework::witness::proof::{Finding, Proof, ProofStep, Proved, write};
+pub use crate::hosts::connect_string::{begins_with_scheme, parse_later_list};
+pub use crate::io::last_step::SessionHold;
+pub use crate::io::metric::{Counted, Labels, Metric, PATHS_MAX, path_label};
+pub use crate::io::shared::add_listener;
+#[cfg(feature = "__tls")]
+pub use crate::io::tls::{
+    provider as tls_provider, store as tls_store, trust as tls_trust, verifier as tls_verifier,
+};
+pub use crate::io::{event_queue, limited_file};
+pub use crate::ops::{
+    ChildNames, check_transaction, child_names, child_names_watched, get_nullable_data, op_len,
+    with_null_data,
+};
+pub use crate::types::backoff::Backoff;
+pub use crate::types::random::Random;
+pub use crate::types::state::StateListener;
+pub use crate::types::utc;
+
+/// The records of the client protocol, which the server reads and writes, too.
+pub mod proto {
+    pub use crate::proto::acl::*;
+    pub use crate::proto::connect::*;
+    pub use crate::proto::error_code::*;
+    pub use crate::proto::header::*;
+    pub use crate::proto::ids::*;
+    pub use crate::proto::jute::*;
+    pub use crate::proto::op_code::*;
+    pub use crate::proto::stat::*;
+    pub use crate::proto::watcher_event::*;
+
+    /// The records of transactions.
+    pub mod multi {
+        pub use crate::proto::multi::*;
+    }
+
+    /// The bodies of replies.
+    pub mod replies {
+        pub use crate::proto::replies::*;
+    }
+
+    /// The bodies of requests.
+    pub mod requests {
+        pub use crate::proto::requests::*;
+    }
+}
+
+/// What both sides of DIGEST-MD5 parse and compute.
+#[cfg(feature = "sasl")]
+pub mod sasl {
+    pub use crate::sasl::challenge::*;
+    pub use crate::sasl::digest::*;
+}
+
+/// The state machine of a session, for tests and benchmarks that drive it themselves.
+pub mod session {
+    pub use crate::session::*;
+}
+
+/// The tasks, timers and clocks of the client, and the hooks through which a simulation controls
+/// them.
+pub mod task {
+    pub use crate::connect::hooks::{Hooks, replace_hooks};
+    pub use crate::io::task::{
+        AbortOnDrop, Elapsed, Runtime, SIMULATED_DOMAIN, VirtualClock, boxed_task,
+        replace_wall_clock, wall_clock,
+    };
+}
+
+/// Returns the ACL that `client` gives to new nodes.
+pub fn default_acl(client: &crate::Client) -> &[crate::Acl] {
+    &client.default_acl
+}
+
+/// Returns how long `connect` waits for a session.
+pub fn connect_timeout(options: &crate::ConnectOptions) -> std::time::Duration {
+    options.connect_timeout
+}

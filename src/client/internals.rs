@@ -1,0 +1,119 @@
+//! What the recipes and the framework need of a client, beyond its public methods.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::client::Client;
+use crate::io::last_step::SessionHold;
+use crate::io::task::Runtime;
+use crate::session::{Ending, report_delay};
+use crate::types::state::{StateChange, StateListener};
+
+/// The methods of a [`Client`] that only the packages of this project use.
+pub trait ClientInternals {
+    /// Returns the runtime of the client, which provides all tasks and timers, and the clock.
+    fn runtime(&self) -> &Runtime;
+
+    /// Returns whether the end of the client's runtime has ended the session.
+    fn has_runtime_ended(&self) -> bool;
+
+    /// Returns a clone for a task that no value of the application owns, such as a deletion after a
+    /// drop. It keeps the session open, but does not count as a handle of the application: if the
+    /// client has its own thread, the drop of the application's last handle waits for such tasks.
+    #[must_use]
+    fn for_background(&self) -> Self;
+
+    /// Returns the value of type `T` that all handles of this session share. The value must not
+    /// keep a `Client` for longer than the application does, or the session would never be closed.
+    fn session_local<T: Default + Send + Sync + 'static>(&self) -> Arc<T>;
+
+    /// Returns a client with all settings of this one, for the session of `other`.
+    #[must_use]
+    fn in_session_of(&self, other: &Self) -> Self;
+
+    /// Informs `listener` of each later change of the session's state, until the listener is
+    /// dropped. This costs less than a stream of the [states](Client::states).
+    fn on_state_change(&self, listener: &Arc<impl StateListener + 'static>);
+
+    /// Returns the longest time that a server waits before it reports to the leader that this
+    /// client is alive.
+    fn report_delay(&self) -> Duration;
+
+    /// Returns the newest change of the session's state, and a time. If no further reply arrives
+    /// until this time, the current connection counts as broken.
+    fn liveness(&self) -> (StateChange, Instant);
+
+    /// Returns the send time of the newest request that has a reply.
+    fn answered_at(&self) -> Instant;
+
+    /// Sets whether the client leaves a silent server early enough to extend
+    /// [`session_valid_until`](Client::session_valid_until) at another one.
+    fn set_urgent(&self, is_urgent: bool);
+
+    /// Returns whether [`close`](Client::close) was called.
+    fn is_closing(&self) -> bool;
+
+    /// Keeps the end of the runtime from closing the session, as long as the returned value exists.
+    fn hold_session(&self) -> SessionHold;
+
+    /// Returns whether the server would end the session if it got an unknown operation. ClickHouse
+    /// Keeper does.
+    fn ends_with_connection(&self) -> bool;
+}
+
+impl ClientInternals for Client {
+    fn runtime(&self) -> &Runtime {
+        &self.handle.runtime
+    }
+
+    fn has_runtime_ended(&self) -> bool {
+        self.shared().ending() == Some(Ending::RuntimeEnded)
+    }
+
+    fn for_background(&self) -> Self {
+        self.with_owner(None)
+    }
+
+    fn session_local<T: Default + Send + Sync + 'static>(&self) -> Arc<T> {
+        self.shared().locals.get()
+    }
+
+    fn in_session_of(&self, other: &Self) -> Self {
+        Self { handle: Arc::clone(&other.handle), ..self.clone() }
+    }
+
+    fn on_state_change(&self, listener: &Arc<impl StateListener + 'static>) {
+        let listener = Arc::downgrade(listener);
+        self.shared().add_state_listener(listener);
+    }
+
+    fn report_delay(&self) -> Duration {
+        report_delay(self.shared().tick, self.session_timeout())
+    }
+
+    fn liveness(&self) -> (StateChange, Instant) {
+        (self.shared().change(), self.shared().live_until())
+    }
+
+    fn answered_at(&self) -> Instant {
+        self.shared().answered_at()
+    }
+
+    fn set_urgent(&self, is_urgent: bool) {
+        self.shared().submissions.set_urgent(is_urgent);
+    }
+
+    fn is_closing(&self) -> bool {
+        self.shared().is_closing()
+    }
+
+    fn hold_session(&self) -> SessionHold {
+        self.shared().hold(self.owner())
+    }
+
+    fn ends_with_connection(&self) -> bool {
+        self.shared().established().ends_with_connection()
+    }
+}
