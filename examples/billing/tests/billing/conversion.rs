@@ -8,9 +8,9 @@ use tokio_postgres::types::Type;
 
 use crate::support::{connect, create_database, documented_sql};
 
-const CONVERSION: &str = "Convert the tables of the billing example";
+const CONVERSION: &str = "Convert older tables";
 
-/// The due time until which the customers have paid, according to the manual.
+/// The due time until which the customers have paid, according to the README.
 const PAID_UNTIL: &str = "2027-02-01T00:00:00Z";
 
 /// The tables of 0.1.3. The last customer has a free trial for the first 73 days, a fifth of a year.

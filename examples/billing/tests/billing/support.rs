@@ -33,11 +33,10 @@ pub(crate) async fn connect(url: &str) -> Result<Client> {
     Ok(client)
 }
 
-/// Returns the blocks of SQL in the README or in `docs/upgrading.md`, from this heading on.
+/// Returns the blocks of SQL in the README, from this heading on.
 pub(crate) fn documented_sql(heading: &str) -> Result<Vec<&'static str>> {
-    let pages =
-        concat!(include_str!("../../README.md"), include_str!("../../../../docs/upgrading.md"));
-    let (_, text) = pages.split_once(&format!("## {heading}\n")).context("no such heading")?;
+    let readme = include_str!("../../README.md");
+    let (_, text) = readme.split_once(&format!("## {heading}\n")).context("no such heading")?;
     let blocks = text.split("```sql\n").skip(1);
     blocks.map(|block| Ok(block.split_once("```").context("a block has no end")?.0)).collect()
 }
