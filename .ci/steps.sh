@@ -72,7 +72,7 @@ need_java() {
 
 need_history() {
     [ "$(git rev-parse --is-shallow-repository)" = false ] ||
-        missing "The released revisions are missing in a shallow clone: git fetch --unshallow"
+        missing "The last release is missing in a shallow clone: git fetch --unshallow"
 }
 
 need_python() {

@@ -436,6 +436,24 @@ fn public_functions_document_errors_and_cancel_safety() {
     assert_none(&violations);
 }
 
+#[test]
+fn nothing_is_deprecated_and_only_the_private_module_is_hidden() {
+    let mut violations = Vec::new();
+    for Source { name, text } in sources() {
+        let lines: Vec<&str> = text.lines().map(str::trim).collect();
+        for (number, pair) in (1..).zip(lines.windows(2)) {
+            // A macro for `__private` can only be exported from the root.
+            let is_private = ["pub mod __private", "macro_rules! __"]
+                .iter()
+                .any(|start| pair[1].starts_with(start));
+            if pair[0].starts_with("#[deprecated") || pair[0] == "#[doc(hidden)]" && !is_private {
+                violations.push(format!("{name}:{number}: {}", pair[0]));
+            }
+        }
+    }
+    assert_none(&violations);
+}
+
 /// The tests are built with the `tls` feature. So none of them would notice code that is missing
 /// with `tls-installed-provider`.
 #[test]

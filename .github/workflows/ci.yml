@@ -22,7 +22,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          # The programs of the released revisions come from the history.
+          # The programs of the last release come from the history.
           fetch-depth: 0
           persist-credentials: false
       - name: Install tools

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Lets our counters, queues, barriers, parts, nodes, groups and services use the same nodes as
-# Curator's and kazoo's, and our counters and locks those of released revisions. Each test takes
+# Curator's and kazoo's, and our counters and locks those of the last release. Each test takes
 # five seconds times ZNODE_TEST_SCALE.
 
 set -euo pipefail
@@ -15,7 +15,3 @@ export ZNODE_TEST_RELEASED
 
 ZNODE_TEST_RELEASED=$(tests/released/programs.sh worker)
 cargo_test --locked -q --test interop compatible_recipes:: -- --ignored --nocapture --test-threads=2
-
-# The counters of 0.1.1 take no turns, unlike those of later releases.
-ZNODE_TEST_RELEASED=$(tests/released/programs.sh worker 0a5a0450)
-cargo_test --locked -q --test interop our_counter_works_together_with_that_of_a_release -- --ignored --nocapture

@@ -4,7 +4,7 @@
 //! | module | contents |
 //! |---|---|
 //! | `compatible_locks` | our locks and elections, together with Curator's and kazoo's |
-//! | `compatible_recipes` | all other recipes, also together with released revisions |
+//! | `compatible_recipes` | all other recipes, also together with the last release |
 //! | `data_files` | the files of our server are loaded by Apache's, and back |
 //! | `differential` | the same requests to Apache's server and to ours |
 //! | `large_sessions` | Apache's servers survive sessions with very many nodes |

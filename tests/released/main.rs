@@ -134,6 +134,11 @@ async fn data_stored_by_a7ed5f22_can_still_be_used() {
 }
 
 #[tokio::test]
+async fn data_stored_by_3620c510_can_still_be_used() {
+    open("3620c510", check_since_10b30d1b).await;
+}
+
+#[tokio::test]
 async fn competing_counter_waits_behind_a_turn_stored_by_bd513e01() {
     const PATH: &str = "/turns/counter";
 

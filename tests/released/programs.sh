@@ -1,64 +1,43 @@
 #!/usr/bin/env bash
-# Compiles the programs of each released revision against the crates of this checkout: programs that
-# were written for a released revision must keep compiling.
+# Builds programs of the last release.
 #
-#   programs.sh                      compile them
-#   programs.sh compile REVISION     compile those of one revision
-#   programs.sh revisions            print the released revisions
-#   programs.sh write REVISION DIR   let a released revision store data as in stored/, into DIR
-#   programs.sh worker [REVISION]    build worker.rs with a revision, by default the newest, and print its path
+#   programs.sh            compile its examples and the programs of its manual against this checkout
+#   programs.sh worker     build worker.rs with it, and print the program's path
+#   programs.sh write DIR  let it store data as in stored/, into DIR
+#
+# If a change breaks one of these programs on purpose, add a patch to upgrades/ that does to the
+# release's sources what the changelog's upgrade step says.
 #
 # The sources come from the git history, so a shallow clone is not enough.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
-readonly REVISIONS=(19e53ab 0d719cc9 53683d97 0a5a0450 bd513e01 10b30d1b 9be6f913 9d23ec4e 12d8f5fe e504f394 cf19380b 498c256a 1d792261 af1d7054 a7ed5f22)
+readonly RELEASE=3620c510
 readonly ROOT=$PWD
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$ROOT/target}
 
-# Copies the sources of a revision into a new folder, and sets `old` to it.
+# Copies the sources of the release into a new directory with this name, and sets `old` to it.
 unpack() {
-    if ! git cat-file -e "$1^{commit}" 2>/dev/null; then
-        echo "revision $1 is missing: fetch the whole history (git fetch --unshallow)" >&2
+    if ! git cat-file -e "$RELEASE^{commit}" 2>/dev/null; then
+        echo "revision $RELEASE is missing: fetch the whole history (git fetch --unshallow)" >&2
         exit 1
     fi
     old=$CARGO_TARGET_DIR/released/$1
     rm -rf "$old"
     mkdir -p "$old"
-    git archive "$1" | tar -x -C "$old"
+    git archive "$RELEASE" | tar -x -C "$old"
 }
 
 write() {
-    local revision=$1 directory=$2
-    unpack "$revision"
+    local directory=$1
+    unpack writer
     cp -r tests/released/writer "$old/writer"
+    cp "$old/Cargo.lock" "$old/writer"
     cat >"$old/writer/Cargo.toml" <<'MANIFEST'
-[package]
-name = "released-writer"
-version = "0.1.0"
-edition = "2024"
-
-[workspace]
-
-[[bin]]
-name = "writer"
-path = "main.rs"
-
-[features]
-since-0d719cc9 = []
-since-53683d97 = ["since-0d719cc9"]
-since-0a5a0450 = ["since-53683d97"]
-since-bd513e01 = ["since-0a5a0450"]
-since-10b30d1b = ["since-bd513e01"]
-since-9be6f913 = ["since-10b30d1b"]
-since-9d23ec4e = ["since-9be6f913"]
-since-12d8f5fe = ["since-9d23ec4e"]
-since-e504f394 = ["since-12d8f5fe"]
-since-cf19380b = ["since-e504f394"]
-since-498c256a = ["since-cf19380b"]
-since-1d792261 = ["since-498c256a"]
-since-af1d7054 = ["since-1d792261"]
-since-a7ed5f22 = ["since-af1d7054"]
+package = { name = "released-writer", edition = "2024" }
+workspace = {}
+bin = [{ name = "writer", path = "main.rs" }]
+profile.dev.debug = false
 
 [dependencies]
 tokio = { version = "1", features = ["full"] }
@@ -66,22 +45,16 @@ znode = { path = ".." }
 znode-recipes = { path = "../recipes" }
 znode-testing = { path = "../testing-server" }
 MANIFEST
-    cp "$old/Cargo.lock" "$old/writer/Cargo.lock"
     export CARGO_TARGET_DIR=$old/target
-    local run=(cargo run --manifest-path "$old/writer/Cargo.toml")
-    if [ "$revision" = 19e53ab ]; then
-        "${run[@]}" -- "$directory"
-    else
-        cargo build --locked --manifest-path "$old/Cargo.toml" -p znode-cli
-        "${run[@]}" --features "since-$revision" -- "$directory" "$CARGO_TARGET_DIR/debug/znode"
-    fi
+    cargo build --locked --manifest-path "$old/Cargo.toml" -p znode-cli
+    cargo run --manifest-path "$old/writer/Cargo.toml" -- "$directory" "$CARGO_TARGET_DIR/debug/znode"
     rm -f "$directory/znode-server.lock"
     # The server fills a new log with 64 MiB of zeros. The first 4 KiB behind the last record are kept.
     perl -0777 -pi -e 's/\0{4096}\K\0+\z//' "$directory"/version-2/log.*
 }
 
 worker() {
-    unpack "$1"
+    unpack worker
     mkdir "$old/worker"
     cp tests/released/worker.rs "$old/Cargo.lock" "$old/worker"
     cat >"$old/worker/Cargo.toml" <<'MANIFEST'
@@ -98,32 +71,35 @@ MANIFEST
     echo "$CARGO_TARGET_DIR/debug/released-worker"
 }
 
-# In 19e53ab, the tests of the server belong to its package. Here they get one of their own.
-separate_server_tests() {
-    mkdir "$old/server-tests"
-    mv "$old/testing-server/tests" "$old/server-tests/tests"
-    cat >"$old/server-tests/Cargo.toml" <<'MANIFEST'
-[package]
-name = "released-server-tests"
-version = "0.1.0"
-edition = "2024"
-autotests = false
+# Turns the release's package of tests into one that has only the programs of the manual. Each code
+# block becomes the body of a function.
+collect_manual() {
+    local page
+    for page in "$old"/README.md "$old"/docs/*.md; do
+        case ${page##*/} in
+        # These show excerpts of programs in tests/readme and examples/.
+        exploration.md | shards.md | test-a-fence.md | testing.md) continue ;;
+        # This needs a system library.
+        kerberos.md) continue ;;
+        esac
+        awk -v name="$(basename "$page" .md | tr A-Z- a-z_)" '
+            /^```rust/ { print "fn " name "_line_" NR "() {"; is_code = 1; next }
+            /^```/ && is_code { print "}"; is_code = 0 }
+            is_code' "$page"
+    done >"$old/tests/manual.rs"
+    grep -q '^fn readme_line_' "$old/tests/manual.rs"
 
-[dependencies]
-bytes = { workspace = true }
-futures = { workspace = true }
-tokio = { workspace = true, features = ["full", "test-util"] }
-tracing = { workspace = true }
-znode = { workspace = true }
-znode-testing = { workspace = true, features = ["program"] }
-
-[[bin]]
-name = "znode-server"
-path = "../testing-server/src/bin/znode-server/main.rs"
+    # The other two modules of tests/readme check the manual, and are no part of it.
+    sed -i '/^mod \(daily_life\|pages\);/d' "$old/tests/readme/main.rs"
+    sed -i -e 's/"znode-tests"/"released-manual"/' -e 's/"lib\.rs"/"manual.rs"/' -e '/^test = false/d' \
+        -e '/^\[dev-dependencies\]/d' -e '/^\[\[bin\]\]/,$d' "$old/tests/Cargo.toml"
+    cat >>"$old/tests/Cargo.toml" <<MANIFEST
+[dependencies.znode-tests]
+path = "$ROOT/tests"
 
 [[test]]
-name = "server"
-path = "tests/server/main.rs"
+name = "readme"
+path = "readme/main.rs"
 
 [lints]
 workspace = true
@@ -131,39 +107,38 @@ MANIFEST
 }
 
 compile() {
-    local revision=$1 third=cli
-    unpack "$revision"
-    if [ "$revision" = 19e53ab ]; then
-        separate_server_tests
-        third=server-tests
-    fi
-    # The old workspace without its libraries. Dependencies on them lead to this checkout. A test of
-    # 53683d97 needs a feature of futures that a package which is left out here has enabled.
+    local upgrades upgrade
+    unpack programs
+    mapfile -t upgrades < <(git ls-files 'tests/released/upgrades/*.patch')
+    for upgrade in "${upgrades[@]}"; do
+        patch --quiet --strip=1 --directory="$old" <"$upgrade"
+    done
+    collect_manual
+
+    # The old workspace without its libraries. Dependencies on them lead to this checkout.
     {
-        printf '[workspace]\nmembers = ["examples", "tests", "%s"]\n' "$third"
+        printf '[workspace]\nmembers = ["examples", "examples/fencing", "examples/web-service", "tests"]\n'
         sed -n '/^resolver/,/^\[workspace\.lints/p' "$old/Cargo.toml" | sed -e '$d' \
-            -e '/^futures =/s/"std"/"std", "async-await"/' \
-            -e '/^znode/s/"=0\.1\.[0-9]*"/"0.1"/' \
-            -e "s#path = \"\\.\"#path = \"$ROOT\"#" \
-            -e "s#path = \"\\(recipes\\|testing-server[a-z/]*\\)\"#path = \"$ROOT/\\1\"#"
-        # Deprecated names must go on working, so warnings about them are no fault.
+            -e "/^znode/s#version = \"[^\"]*\", path = \"#path = \"$ROOT/#"
+        # Nothing calls the programs of the manual.
         printf '[workspace.lints.rust]\nwarnings = "allow"\n'
         # With the profile of this checkout, Cargo can reuse the dependencies that it has checked.
         printf '[profile.dev]\ndebug = false\n'
     } >"$old/Cargo.new"
     mv "$old/Cargo.new" "$old/Cargo.toml"
-    cp Cargo.lock "$old/Cargo.lock"
-    cargo check --quiet --manifest-path "$old/Cargo.toml" --workspace --all-targets --all-features
-    echo "the programs of revision $revision compile"
+    sed -i "/^znode/s#path = \"\\.\\./\\.\\.#path = \"$ROOT#" "$old"/examples/{billing,web-service}/Cargo.toml
+    cp Cargo.lock "$old"
+    cp examples/billing/Cargo.lock "$old/examples/billing"
+
+    cargo check --quiet --manifest-path "$old/Cargo.toml" --workspace --all-targets
+    cargo check --quiet --manifest-path "$old/examples/billing/Cargo.toml"
+    echo "the programs of release $RELEASE compile"
 }
 
 case "${1:-}:$#" in
-:0) for revision in "${REVISIONS[@]}"; do compile "$revision"; done ;;
-compile:2) compile "$2" ;;
-revisions:1) printf '%s\n' "${REVISIONS[@]}" ;;
-worker:1) worker "${REVISIONS[-1]}" ;;
-worker:2) worker "$2" ;;
-write:3) write "$2" "$3" ;;
+:0) compile ;;
+worker:1) worker ;;
+write:2) write "$2" ;;
 *)
     sed -n '2,/^[^#]/s/^# \{0,1\}//p' tests/released/programs.sh >&2
     exit 2

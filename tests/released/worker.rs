@@ -1,5 +1,5 @@
-//! A worker of `tests/interop/compatible_recipes` that uses a released revision.
-//! `programs.sh worker` compiles it with that revision.
+//! A worker of `tests/interop/compatible_recipes` that uses the last release.
+//! `programs.sh worker` compiles it.
 //!
 //! Its arguments are a connect string, a recipe and a path. For each line `add COUNT`, it adds one
 //! so many times, and prints each sum.

@@ -1,15 +1,10 @@
-//! Writes data with all recipes of a released revision that keep nodes after their session has
-//! ended. `programs.sh write` compiles this program with that revision.
+//! Writes data with all recipes that keep nodes after their session has ended. `programs.sh write`
+//! compiles this program with the last release.
 
-#[cfg(feature = "since-0a5a0450")]
 mod since_0a5a0450;
-#[cfg(feature = "since-0d719cc9")]
 mod since_0d719cc9;
-#[cfg(feature = "since-10b30d1b")]
 mod since_10b30d1b;
-#[cfg(feature = "since-53683d97")]
 mod since_53683d97;
-#[cfg(feature = "since-bd513e01")]
 mod since_bd513e01;
 
 use std::ops::ControlFlow;
@@ -25,33 +20,21 @@ type Error = Box<dyn std::error::Error + Send + Sync>;
 async fn main() -> Result<(), Error> {
     let directory = std::env::args().nth(1).ok_or("a directory")?;
     let spec = InstanceSpec::new().data_dir(&directory);
-    #[cfg(feature = "since-bd513e01")]
     let spec = spec.session_timeout_limits(Duration::from_secs(1), since_bd513e01::SESSION_TIMEOUT);
     let server = TestingServer::start_with(spec).await?;
     let client = Client::connect(&server.connect_string()).await?;
     write(&client).await?;
-    #[cfg(feature = "since-0d719cc9")]
-    {
-        let znode = std::env::args().nth(2).ok_or("the program znode")?;
-        let servers = server.connect_string();
-        since_0d719cc9::write_queues(&client).await?;
-        since_0d719cc9::write_exports(&client, &servers, &znode, directory.as_ref()).await?;
-        #[cfg(feature = "since-53683d97")]
-        {
-            since_53683d97::write_recipes(&client, &server).await?;
-            since_53683d97::write_export(&client, &servers, &znode, directory.as_ref()).await?;
-            since_53683d97::interrupt_imports(&client, &server, &znode, directory.as_ref()).await?;
-        }
-        #[cfg(feature = "since-10b30d1b")]
-        {
-            since_10b30d1b::write_checkpoints(&client).await?;
-            since_10b30d1b::write_cooldown(&servers, &znode).await?;
-            since_10b30d1b::write_keys(&client).await?;
-        }
-    }
-    #[cfg(feature = "since-0a5a0450")]
+    let znode = std::env::args().nth(2).ok_or("the program znode")?;
+    let servers = server.connect_string();
+    since_0d719cc9::write_queues(&client).await?;
+    since_0d719cc9::write_exports(&client, &servers, &znode, directory.as_ref()).await?;
+    since_53683d97::write_recipes(&client, &server).await?;
+    since_53683d97::write_export(&client, &servers, &znode, directory.as_ref()).await?;
+    since_53683d97::interrupt_imports(&client, &server, &znode, directory.as_ref()).await?;
+    since_10b30d1b::write_checkpoints(&client).await?;
+    since_10b30d1b::write_cooldown(&servers, &znode).await?;
+    since_10b30d1b::write_keys(&client).await?;
     since_0a5a0450::write_anchors(&client).await?;
-    #[cfg(feature = "since-bd513e01")]
     since_bd513e01::write_turns(&client, &server.connect_string()).await?;
     client.close().await?;
     server.stop().await;
