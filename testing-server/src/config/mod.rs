@@ -42,6 +42,7 @@ use std::time::Duration;
 use znode::Secret;
 
 use crate::InstanceSpec;
+use crate::core::admin::Whitelist;
 use crate::ensemble::quorum::member::Role;
 use crate::io::disk::DiskOptions;
 use crate::io::text_files::{decode_properties, decode_utf8};
@@ -411,6 +412,12 @@ impl RawSettings {
         other_notes.extend(self.security.read_logins(&self.properties).map_err(invalid)?);
         other_notes.extend(self.security.note());
         other_notes.extend(self.operators.notes());
+        other_notes.extend(Whitelist::parse(&self.spec.words).unknown_words().map(|word| {
+            format!(
+                "4lw.commands.whitelist: {word:?} is ignored; expected * or four-letter words in \
+                 lower case, separated by commas"
+            )
+        }));
         notes.extend(other_notes.iter().map(|note| places.locate(note)));
 
         let ensemble = self.ensemble.clone();

@@ -361,3 +361,13 @@ fn only_the_value_no_makes_the_leader_refuse_clients() {
         assert_eq!((config.ensemble().leader_serves, config.notes().len()), (serves, notes));
     }
 }
+
+#[test]
+fn unknown_word_in_the_whitelist_gets_a_note() {
+    let notes = |list| parse(&format!("4lw.commands.whitelist={list}")).unwrap().notes().join("\n");
+    for (list, word) in [("ruok, CONF", "CONF"), ("conf.", "conf."), ("ruok mntr", "ruok mntr")] {
+        let start = format!("z:3: 4lw.commands.whitelist: {word:?} is ignored");
+        assert!(notes(list).starts_with(&start), "{}", notes(list));
+    }
+    assert_eq!(notes("*, ruok,"), "");
+}

@@ -76,6 +76,13 @@ impl Whitelist {
         Self { all: words.iter().any(|word| &**word == "*"), words }
     }
 
+    /// Returns the entries that allow nothing, because they are no four-letter word.
+    pub(crate) fn unknown_words(&self) -> impl Iterator<Item = &str> {
+        let is_known =
+            |word: &str| word == "*" || WORDS.iter().any(|known| *known == word.as_bytes());
+        self.words.iter().map(|word| &**word).filter(move |word| !is_known(word))
+    }
+
     /// Returns whether the server must read the sizes of files for its reply to this word. For a
     /// word that is not allowed, it reads nothing.
     pub(crate) fn needs_sizes(&self, word: Word) -> bool {
