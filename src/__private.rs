@@ -35,7 +35,6 @@ pub use crate::ops::{
 pub use crate::types::backoff::Backoff;
 pub use crate::types::random::Random;
 pub use crate::types::state::StateListener;
-pub use crate::types::utc;
 
 /// The records of the client protocol, which the server reads and writes, too.
 pub mod proto {

@@ -7,6 +7,7 @@ use std::mem;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 use tokio::task::spawn_blocking;
 use znode::Stat;
@@ -182,7 +183,7 @@ pub(crate) fn put_data(object: &mut Map<String, Value>, data: &[u8]) {
 pub(crate) fn stat_fields(stat: &Stat) -> [(&'static str, String, Value); 11] {
     let number = |name, number: i64| (name, number.to_string(), json!(number));
     let id = |name, id: String| (name, id.clone(), json!(id));
-    let time = |name, ms: i64| (name, znode::__private::utc::iso(ms), json!(ms));
+    let time = |name, ms: i64| (name, format_time(ms, "%FT%T%.3fZ"), json!(ms));
     [
         id("cZxid", stat.czxid.to_string()),
         time("ctime", stat.ctime),
@@ -196,6 +197,15 @@ pub(crate) fn stat_fields(stat: &Stat) -> [(&'static str, String, Value); 11] {
         number("dataLength", stat.data_length.into()),
         number("numChildren", stat.num_children.into()),
     ]
+}
+
+/// Formats milliseconds since 1970 in UTC, by a format of `strftime`. A server can send any number,
+/// and a time beyond the calendar stays one.
+pub(crate) fn format_time(ms: i64, format: &str) -> String {
+    match Timestamp::from_millisecond(ms) {
+        Ok(time) => time.strftime(format).to_string(),
+        Err(_) => ms.to_string(),
+    }
 }
 
 /// Adds the metadata of a node to a JSON object.
@@ -228,6 +238,18 @@ mod tests {
             let mut out = Output { is_terminal, ..Output::new(false, Progress::new()) };
             out.data(data);
             assert_eq!(out.bytes, expected);
+        }
+    }
+
+    #[test]
+    fn times_of_a_node_are_shown_in_utc() {
+        for (ctime, text) in [
+            (0, "1970-01-01T00:00:00.000Z"),
+            (-1, "1969-12-31T23:59:59.999Z"),
+            (1_709_251_199_120, "2024-02-29T23:59:59.120Z"),
+            (i64::MAX, "9223372036854775807"),
+        ] {
+            assert_eq!(stat_fields(&Stat { ctime, ..Stat::default() })[1].1, text);
         }
     }
 

@@ -23,7 +23,20 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
 /// # Errors
 /// As [`read_at_most`]; `InvalidData` for another encoding.
 pub fn read_text(path: &Path) -> io::Result<String> {
-    io::read_to_string(&read(path)?[..])
+    let bytes = read(path)?;
+    let text = as_text(&bytes).map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))?;
+    Ok(text.to_owned())
+}
+
+/// Returns the text of a file in UTF-8, without its byte order mark.
+///
+/// # Errors
+/// The file has another encoding. UTF-16 can be valid UTF-8, but then it has zero bytes.
+pub(crate) fn as_text(bytes: &[u8]) -> Result<&str, &'static str> {
+    match str::from_utf8(bytes) {
+        Ok(text) if !text.contains('\0') => Ok(text.trim_start_matches('\u{feff}')),
+        _ => Err("the file is in UTF-16 or another encoding; save it as UTF-8"),
+    }
 }
 
 /// Reads a file of keys or certificates.

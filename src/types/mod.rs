@@ -12,4 +12,3 @@ pub(crate) mod purpose;
 pub(crate) mod random;
 pub(crate) mod secret;
 pub(crate) mod state;
-pub mod utc;

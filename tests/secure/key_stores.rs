@@ -171,6 +171,28 @@ fn password_file_can_end_with_a_line_break() {
     }
 }
 
+#[test]
+fn error_for_a_file_in_another_encoding_names_the_file_and_the_cause() {
+    let files = Files::new();
+    let utf16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>();
+
+    for content in [utf16("\u{feff}tip-top"), utf16("tip-top"), b"tip-t\xf6p".to_vec()] {
+        let store = KeyStore::file(file("keytool.p12")).password_file(files.put("secret", content));
+        let error = refusal(&TlsOptions::new().key_store(store)).to_string();
+        assert!(error.contains("secret: the file is in UTF-16 or another encoding"), "{error}");
+    }
+
+    let mut pem = read("billing.pem");
+    let unmarked = utf16(str::from_utf8(&pem).unwrap());
+    let middle = pem.len() / 2;
+    pem.insert(middle, 0xa0);
+    for content in [unmarked, pem] {
+        let store = KeyStore::file(files.put("ours.pem", content));
+        let error = refusal(&TlsOptions::new().key_store(store)).to_string();
+        assert!(error.contains("ours.pem") && error.contains("expected PEM in UTF-8"), "{error}");
+    }
+}
+
 /// Returns the subject of the certificate that the client has presented on its current connection.
 async fn known_as(client: &Client) -> String {
     soon(async {

@@ -3,17 +3,6 @@
 use toml::{Table, Value};
 use znode::__private::config_values::{ConfigValues, Kind, SETTINGS, shown_key};
 
-use crate::lines::{NOT_UTF_8, foreign_encoding};
-
-/// Returns the text of the file `ensembles.toml`.
-pub(super) fn decode(bytes: &[u8]) -> Result<&str, String> {
-    if let Some(why) = foreign_encoding(bytes) {
-        return Err(format!("the file {why}"));
-    }
-    str::from_utf8(bytes)
-        .map_err(|error| format!("line {}: {NOT_UTF_8}", line_at(bytes, error.valid_up_to())))
-}
-
 /// Reads the section of one ensemble from the text of the file `ensembles.toml`.
 ///
 /// # Errors

@@ -19,9 +19,10 @@ use znode::__private::limited_file::read_at_most;
 use znode::__private::{config_from_values, ensemble_of, values_of};
 use znode::{Client, ConnectConfig, ConnectOptions, ConnectString, Secret};
 
-use self::file::{decode, section};
+use self::file::section;
 use self::second_address::{keep_tls, servers_of_environment, warn_of_plain_credentials};
 use crate::failure::{Failure, report};
+use crate::lines::decode;
 use crate::values::duration;
 
 /// The part of `--help` about ensembles and credentials.
@@ -174,7 +175,7 @@ impl Settings {
         let bytes = file.insert(bytes).expose();
 
         let invalid = |why: String| Failure::usage(format!("{shown}: {why}"));
-        let values = decode(bytes).and_then(|text| section(text, name)).map_err(invalid)?;
+        let values = decode(bytes).and_then(|text| section(&text, name)).map_err(invalid)?;
         if is_first_reader && values.has_secret() && can_others_read(&path) {
             report(&format!(
                 "{shown} contains passwords, and other users can read it: run chmod 600 {shown}"

@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 use znode::Stat;
 
 use super::text::one_line;
+use crate::output::format_time;
 
 /// The answer of the shell to a command.
 #[derive(Debug)]
@@ -72,7 +73,7 @@ impl Answer {
 /// value as JSON.
 fn stat_fields(stat: &Stat) -> [(&'static str, (String, Value)); 11] {
     let hex = |text: String| (text.clone(), json!(text));
-    let time = |ms: i64| (znode::__private::utc::java(ms), json!(ms));
+    let time = |ms: i64| (format_time(ms, "%a %b %d %T UTC %Y"), json!(ms));
     let number = |number: i32| (number.to_string(), json!(number));
     [
         ("cZxid", hex(stat.czxid.to_string())),

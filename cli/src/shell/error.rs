@@ -8,6 +8,7 @@ use znode::{ErrorKind, path};
 
 use super::usage::Command;
 use super::words::{COMMAND_LEN_MAX, WORDS_MAX};
+use crate::lines::NOT_TEXT;
 
 /// The reason why a command has failed.
 #[derive(Debug)]
@@ -16,8 +17,10 @@ pub(super) enum CommandError {
     UnclosedQuote(char),
     TooManyWords,
     TooLong,
-    /// A line of a script is not UTF-8.
-    NotText,
+    /// A line of a script has malformed bytes.
+    NotText {
+        line_number: u64,
+    },
     /// There is no command with this name.
     Unknown(String),
     /// The words or options do not fit the command.
@@ -40,7 +43,7 @@ impl CommandError {
             Self::UnclosedQuote(_)
             | Self::TooManyWords
             | Self::TooLong
-            | Self::NotText
+            | Self::NotText { .. }
             | Self::Unknown(_)
             | Self::Usage { .. } => "Usage".to_owned(),
             Self::Missing(_) => format!("{:?}", ErrorKind::NoNode),
@@ -74,7 +77,9 @@ impl fmt::Display for CommandError {
             Self::TooLong => {
                 write!(f, "the line has more than {COMMAND_LEN_MAX} bytes that are not data")
             }
-            Self::NotText => f.write_str("the line is not UTF-8 text"),
+            Self::NotText { line_number } => {
+                write!(f, "line {line_number} of the script: {NOT_TEXT}")
+            }
             Self::Unknown(name) => {
                 write!(f, "Command not found: {name}; `help` lists the commands")
             }

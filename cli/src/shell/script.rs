@@ -22,6 +22,7 @@ pub(super) async fn run(
 ) -> io::Result<bool> {
     let mut lines = pin!(lines);
     let mut has_succeeded = true;
+    let mut line_number = 0;
     loop {
         // A program that writes the lines may wait for an event before it writes the next one.
         let line = tokio::select! {
@@ -33,11 +34,12 @@ pub(super) async fn run(
             }
         };
 
+        line_number += 1;
         let outcome = match line {
             None => break,
             Some(Ok(line)) => interpreter.run(&line, output).await?,
             Some(Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
-                output.error(&CommandError::NotText)?;
+                output.error(&CommandError::NotText { line_number })?;
                 Outcome::Failed
             }
             Some(Err(error)) => return Err(error),
@@ -63,10 +65,6 @@ pub(super) fn standard_input() -> impl Stream<Item = io::Result<String>> {
 }
 
 fn read_line(reader: &mut LineReader<impl BufRead>) -> io::Result<Option<String>> {
-    let mut line = Vec::new();
-    if !reader.read(&mut line)? {
-        return Ok(None);
-    }
-    let line = String::from_utf8(line);
-    line.map(Some).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+    let mut line = String::new();
+    Ok(reader.read(&mut line)?.then_some(line))
 }

@@ -7,7 +7,6 @@ use serde_json::{Map, Value, json};
 
 use super::NodeRecord;
 use super::order::Sorter;
-use crate::lines::NOT_UTF_8;
 
 const FORMAT: &str = "znode-export";
 const VERSION: u64 = 2;
@@ -94,11 +93,7 @@ impl Parser {
     ///
     /// # Errors
     /// Returns the number of the line, and what is wrong with it.
-    pub(crate) fn line(
-        &mut self,
-        line: &[u8],
-        position: u64,
-    ) -> Result<Option<NodeRecord>, String> {
+    pub(crate) fn line(&mut self, line: &str, position: u64) -> Result<Option<NodeRecord>, String> {
         let counted = self.size.add(line.len());
         let object = counted.and_then(|()| object(line));
         let object = object.map_err(|why| self.located(self.size.lines, line, &why))?;
@@ -107,7 +102,7 @@ impl Parser {
     }
 
     /// Returns the message for a next line that cannot be read to its end.
-    pub(crate) fn unreadable(&self, beginning: &[u8], why: &str) -> String {
+    pub(crate) fn unreadable(&self, beginning: &str, why: &str) -> String {
         self.located(self.size.lines + 1, beginning, why)
     }
 
@@ -118,7 +113,7 @@ impl Parser {
     pub(crate) fn finish(self) -> Result<Contents, String> {
         if self.has_first_line && !self.has_last_line {
             let why = "the export is incomplete: it was interrupted, or the file was truncated";
-            return Err(self.unreadable(b"", &format!("the last line is missing, so {why}")));
+            return Err(self.unreadable("", &format!("the last line is missing, so {why}")));
         }
         if self.nodes == 0 {
             return Err("the input contains no nodes".to_owned());
@@ -169,8 +164,8 @@ impl Parser {
 
     /// Adds the number of a line that cannot be parsed to a message, and its node or the previous
     /// one.
-    fn located(&self, number: u64, line: &[u8], why: &str) -> String {
-        let beginning = String::from_utf8_lossy(&line[..line.len().min(PATH_SEARCH_LEN)]);
+    fn located(&self, number: u64, line: &str, why: &str) -> String {
+        let beginning = &line[..line.floor_char_boundary(PATH_SEARCH_LEN)];
         let path = beginning.split_once("\"path\":").and_then(|(_, rest)| {
             serde_json::Deserializer::from_str(rest).into_iter::<String>().next()?.ok()
         });
@@ -183,8 +178,7 @@ impl Parser {
 }
 
 /// Parses a line as a JSON object. Returns `None` if the line is blank.
-fn object(line: &[u8]) -> Result<Option<Map<String, Value>>, String> {
-    let line = str::from_utf8(line).map_err(|_| NOT_UTF_8)?;
+fn object(line: &str) -> Result<Option<Map<String, Value>>, String> {
     let trimmed = line.trim();
     if trimmed.is_empty() {
         return Ok(None);
@@ -259,8 +253,8 @@ mod tests {
             (r#"{"end":"znode-export","nodes":2}"#, "the input has 1 nodes, but"),
         ] {
             let mut parser = Parser::new();
-            parser.line(br#"{"path":"/"}"#, 0).unwrap();
-            let error = parser.line(line.as_bytes(), 0).unwrap_err();
+            parser.line(r#"{"path":"/"}"#, 0).unwrap();
+            let error = parser.line(line, 0).unwrap_err();
             assert!(error.contains(part), "{line}: {error}");
         }
         assert!(Parser::new().finish().is_err());
@@ -269,13 +263,13 @@ mod tests {
     #[test]
     fn json_in_the_data_of_a_node_is_one_value() {
         let line = json!({ "path": "/", "data": "\",[{\\".repeat(VALUES_MAX) }).to_string();
-        assert!(Parser::new().line(line.as_bytes(), 0).is_ok());
+        assert!(Parser::new().line(&line, 0).is_ok());
     }
 
     #[test]
     fn endless_input_is_refused_at_the_limits() {
         for size in [Size { lines: LINES_MAX, bytes: 0 }, Size { lines: 0, bytes: BYTES_MAX }] {
-            let error = Parser { size, ..Parser::new() }.line(br#"{"path":"/"}"#, 0).unwrap_err();
+            let error = Parser { size, ..Parser::new() }.line(r#"{"path":"/"}"#, 0).unwrap_err();
             assert!(error.contains("1: node \"/\": an export can have"), "{error}");
         }
     }

@@ -52,12 +52,12 @@ impl Spool {
         let progress = progress.clone();
         let read = move || {
             if name.as_os_str() == "-" {
-                return Self::read_from(io::stdin(), copy, &progress);
+                return Self::read_from(io::stdin(), "standard input", copy, &progress);
             }
             let file = File::open(&name);
             let file =
                 file.map_err(|error| Failure::usage(format!("{}: {error}", name.display())))?;
-            Self::read_from(file, copy, &progress)
+            Self::read_from(file, &name.to_string_lossy(), copy, &progress)
         };
         spawn_blocking(read).await.map_err(io::Error::from)?
     }
@@ -77,15 +77,17 @@ impl Spool {
 
     fn read_from(
         input: impl Read,
+        name: &str,
         copy: Option<File>,
         progress: &Progress,
     ) -> Result<Self, Failure> {
+        let invalid = |why: String| Failure::usage(format!("{name}: {why}"));
         let file = tempfile::tempfile().map_err(|error| unusable(&error))?;
         let mut writer = BufWriter::with_capacity(BUFFER_LEN, &file);
         let mut copy = copy.map(|copy| BufWriter::with_capacity(BUFFER_LEN, copy));
         let mut lines = LineReader::new(BufReader::with_capacity(BUFFER_LEN, input));
         let mut parser = Parser::new();
-        let mut line = Vec::new();
+        let mut line = String::new();
         let mut position = 0;
         let mut has_restricted = false;
 
@@ -93,14 +95,14 @@ impl Spool {
             match lines.read(&mut line) {
                 Ok(true) => {}
                 Ok(false) => break,
-                Err(why) => return Err(Failure::usage(parser.unreadable(&line, &why.to_string()))),
+                Err(why) => return Err(invalid(parser.unreadable(&line, &why.to_string()))),
             }
             if let Some(copy) = &mut copy {
-                let copied = copy.write_all(&line).and_then(|()| copy.write_all(b"\n"));
+                let copied = copy.write_all(line.as_bytes()).and_then(|()| copy.write_all(b"\n"));
                 copied.map_err(|error| unusable(&error))?;
             }
 
-            let Some(record) = parser.line(&line, position).map_err(Failure::usage)? else {
+            let Some(record) = parser.line(&line, position).map_err(invalid)? else {
                 continue;
             };
             // Until now, another command of a pipeline may have used the terminal.
@@ -112,7 +114,7 @@ impl Spool {
             progress.count();
         }
 
-        let contents = parser.finish().map_err(Failure::usage)?;
+        let contents = parser.finish().map_err(invalid)?;
         if let Some(copy) = &mut copy {
             copy.flush().map_err(|error| unusable(&error))?;
         }

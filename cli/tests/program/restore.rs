@@ -9,7 +9,7 @@ use znode::{Acl, ConnectOptions, CreateMode, Op, Version};
 use znode_testing::InstanceSpec;
 use znode_tests::support::longest_transaction;
 
-use crate::fixture::{Fixture, Running, run, soon};
+use crate::fixture::{Fixture, Running, run, saved_by_powershell, soon};
 
 /// Returns a file without a first and a last line that has empty nodes at these paths.
 fn lines(paths: &[&str]) -> String {
@@ -169,7 +169,8 @@ async fn wrong_input_is_refused_with_its_cause_and_nothing_is_written() {
         (cut(3), "line 4, after the node \"/b\": the last line is missing"),
         (whole.replace(":2}\n{", ":3}\n{").into(), "a higher one needs a newer znode"),
         (whole.repeat(2).into(), "line 5: the input continues with more than one export"),
-        (whole.encode_utf16().flat_map(u16::to_le_bytes).collect(), "the input is in UTF-16"),
+        (whole.encode_utf16().flat_map(u16::to_le_bytes).collect(), "UTF-16 without a byte"),
+        ([&saved_by_powershell(&whole)[..40], b"\x3e\xd8}\0"].concat(), "line 1: the text is not"),
         (b"{\"path\":\"/\",\"data\":\"\xe4\"}".into(), "node \"/\": the text is not UTF-8"),
         (b"{\n  \"path\": \"/\"\n}\n".into(), "`jq -c .` converts pretty-printed JSON"),
         ((many + r#"{"path":"/z","acl":["ip:x:r"]}"#).into(), "\"/copy/z\": the server refuses"),
@@ -179,6 +180,25 @@ async fn wrong_input_is_refused_with_its_cause_and_nothing_is_written() {
         refused.failed(2, "nothing was written");
     }
     assert_eq!(fixture.ok(&["ls"]).await, "a\n");
+}
+
+#[tokio::test]
+async fn export_that_powershell_has_saved_is_the_same_tree() {
+    let fixture = Fixture::start().await;
+    fixture.ok(&["create", "--parents", "/a/größe", "🦀 \u{fffd}\r\n"]).await;
+    let exported = fixture.ok(&["export", "/a"]).await;
+    fixture.run_with(&["import", "/b"], &saved_by_powershell(&exported)).await.text();
+    assert_eq!(fixture.ok(&["diff", "/a", "/b"]).await, "");
+}
+
+#[tokio::test]
+async fn error_about_malformed_text_names_the_file() {
+    let fixture = Fixture::start().await;
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, b"\n\xe4").unwrap();
+    let name = file.path().to_str().unwrap();
+    let refused = fixture.run(&["diff", "/", "--file", name]).await;
+    refused.failed(2, &format!("{name}: line 2: the text is not UTF-8"));
 }
 
 #[tokio::test]

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use znode::CreateMode;
 use znode_testing::{InstanceSpec, TestingServer};
 
-use crate::fixture::{Fixture, Running, program, soon};
+use crate::fixture::{Fixture, Running, program, saved_by_powershell, soon};
 
 /// The data of the node does not fit into the pipe. The test reads it only after two session
 /// timeouts.
@@ -40,9 +40,16 @@ async fn shell_keeps_its_session_while_nobody_reads_its_output() {
 }
 
 #[tokio::test]
-async fn script_may_have_any_line_ends_but_must_be_utf_8() {
+async fn script_may_have_any_line_ends() {
     let fixture = Fixture::start().await;
     let ran = fixture.run_with(&["shell"], b"# nodes\rcreate /a\r\ncreate /b\rls /\r").await;
     assert_eq!(ran.text(), "Created /a\nCreated /b\n[a, b]\n");
-    fixture.run_with(&["shell"], b"\xff\xfel\0s\0").await.failed(2, "the input is in UTF-16");
+}
+
+#[tokio::test]
+async fn script_may_be_in_utf_16_if_it_has_a_byte_order_mark() {
+    let fixture = Fixture::start().await;
+    let script = saved_by_powershell("# nodes\ncreate /größe 🦀\nget /größe\n");
+    assert_eq!(fixture.run_with(&["shell"], &script).await.text(), "Created /größe\n🦀\n");
+    fixture.run_with(&["shell"], &script[2..]).await.failed(2, "UTF-16 without a byte order mark");
 }

@@ -10,7 +10,7 @@ use tempfile::NamedTempFile;
 use tokio::net::TcpSocket;
 use znode_testing::TestingServer;
 
-use crate::fixture::{Fixture, Running, program, run, soon};
+use crate::fixture::{Fixture, Running, program, run, saved_by_powershell, soon};
 
 fn config_file(text: impl AsRef<[u8]>) -> NamedTempFile {
     let file = NamedTempFile::new().unwrap();
@@ -206,7 +206,7 @@ async fn settings_that_would_be_ignored_or_misread_are_refused_with_their_cause(
     let plain = format!("[default]\nconnect = {:?}\n", fixture.connect_string());
     let secure = plain.replace("= \"", "= \"tls://");
     let with = |section: &str, line: &str| format!("{section}{line}\n").into_bytes();
-    let utf_16 = format!("\u{feff}{plain}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let utf_16 = saved_by_powershell(&plain);
     for (text, variable, part) in [
         (with(&plain, "tls_roots = 'ca.pem'"), None, "would not use TLS; write tls://"),
         (
@@ -223,7 +223,7 @@ async fn settings_that_would_be_ignored_or_misread_are_refused_with_their_cause(
         (with(&plain, "tls_roots = \"C:\\ca.pem\""), None, "backslashes needs single quotes"),
         (with(&plain, "[default.eu]"), None, "write [\"default.eu\"]"),
         ([plain.as_bytes(), b"# \xe4"].concat(), None, "line 3: the text is not UTF-8"),
-        (utf_16, None, "the file is in UTF-16"),
+        (utf_16[2..].to_vec(), None, "UTF-16 without a byte order mark"),
     ] {
         let file = config_file(text);
         let mut list = program(&["ls"]);
@@ -232,6 +232,11 @@ async fn settings_that_would_be_ignored_or_misread_are_refused_with_their_cause(
         refused.failed(2, part);
         assert!(!refused.errors.contains("hidden"), "{refused:?}");
     }
+    let file = config_file(utf_16);
+    let mut list = program(&["ls"]);
+    list.env("ZNODE_CONFIG", file.path());
+    run(list, b"").await.text();
+
     let file = config_file(with(&plain, "[prod.eu]\nconnect = 'localhost'"));
     let list = |name: &str| {
         let mut list = fixture.program(&["ls", "--ensemble", name]);

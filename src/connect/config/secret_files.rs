@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 
 use super::values::{ConfigValues, Kind, SETTINGS};
-use crate::io::limited_file::read_at_most;
+use crate::io::limited_file::{as_text, read_at_most};
 
 /// The maximum number of bytes of a file with a secret. Large tokens have a few thousand.
 const LEN_MAX: usize = 64 << 10;
@@ -52,10 +52,7 @@ fn read_error(name: &str, path: &Path, directory: &Path, error: &io::Error) -> S
 
 /// Returns the lines that are not blank. Their spaces stay, because they may belong to a password.
 fn secret_lines(bytes: &[u8], kind: Kind) -> Result<Vec<&str>, &'static str> {
-    let text = str::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
-    let text = text.ok_or("the file is in UTF-16 or another encoding; save it as UTF-8")?;
-
-    let lines = text.trim_start_matches('\u{feff}').split(['\r', '\n']);
+    let lines = as_text(bytes)?.split(['\r', '\n']);
     let lines: Vec<_> = lines.filter(|line| !line.trim().is_empty()).collect();
 
     match (lines.len(), kind) {

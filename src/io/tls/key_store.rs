@@ -12,11 +12,8 @@ use rustls::sign::CertifiedKey;
 
 use super::store::{self, StoreError};
 use crate::error::tls::{TlsError, TlsFault};
-use crate::io::limited_file::read_keys;
+use crate::io::limited_file::{as_text, read_keys};
 use crate::types::secret::Secret;
-
-/// The bytes that some editors write at the beginning of a text in UTF-8.
-const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// Certificates, and maybe a private key, in a file or in memory.
 ///
@@ -103,9 +100,9 @@ impl KeyStore {
         self
     }
 
-    /// Sets the file that contains the password of the store and of its private key. A byte order
-    /// mark at the beginning of this file and line breaks at its end do not belong to the password.
-    /// Whenever the store is read again, this file is read again, too.
+    /// Sets the file that contains the password of the store and of its private key, in UTF-8. A
+    /// byte order mark at the beginning of this file and line breaks at its end do not belong to
+    /// the password. Whenever the store is read again, this file is read again, too.
     ///
     /// ```no_run
     /// let us = znode::KeyStore::file("keystore.p12").password_file("/run/secrets/keystore");
@@ -242,14 +239,13 @@ impl Password {
             Self::Memory(password) => Ok(password.clone()),
             Self::Reader(read) => Ok(read()),
             Self::File(path) => {
-                let content = Source::File(path.clone()).read()?;
+                let file = Source::File(path.clone());
+                let content = file.read()?;
+                let text = as_text(content.expose())
+                    .map_err(|why| unusable(&file, std::io::Error::other(why)))?;
 
-                // Editors add a byte order mark and line breaks, which are no part of the password.
-                let text = content.expose();
-                let text = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text);
-                let last = text.iter().rposition(|byte| !matches!(byte, b'\r' | b'\n'));
-                let len = last.map_or(0, |last| last + 1);
-                Ok(Secret::new(&text[..len]))
+                // Editors add line breaks, which are no part of the password.
+                Ok(Secret::new(text.trim_end_matches(['\r', '\n'])))
             }
         }
     }

@@ -56,8 +56,7 @@ pub(crate) fn encode_bytes(text: &str) -> Result<Vec<u8>, std::char::TryFromChar
 /// # Errors
 /// The file is in UTF-16.
 pub(crate) fn decode_utf8(bytes: &[u8]) -> Result<String, InvalidLine> {
-    let text = String::from_utf8_lossy(without_mark(bytes)?);
-    Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
+    Ok(with_line_feeds(&String::from_utf8_lossy(without_mark(bytes)?)))
 }
 
 /// Decodes a file that contains one value. The result has no line end, and keeps all blanks.
@@ -68,9 +67,9 @@ pub(crate) fn decode_utf8(bytes: &[u8]) -> Result<String, InvalidLine> {
 pub(crate) fn decode_value(bytes: &[u8]) -> Result<String, InvalidLine> {
     const SEVERAL_LINES: &str = "must be empty: only the first line may contain text";
 
-    let text = decode_utf8(bytes)?;
+    let text = str::from_utf8(without_mark(bytes)?);
+    let text = with_line_feeds(text.map_err(|_| InvalidLine { line: 1, why: UNREADABLE })?);
     let (value, rest) = text.split_once('\n').unwrap_or((&text, ""));
-    check_readable(1, value)?;
     match rest.lines().position(|line| !line.trim().is_empty()) {
         Some(at) => Err(InvalidLine { line: at + 2, why: SEVERAL_LINES }),
         None => Ok(value.to_owned()),
@@ -86,6 +85,10 @@ pub(crate) fn check_readable(line: usize, text: &str) -> Result<(), InvalidLine>
         true => Err(InvalidLine { line, why: UNREADABLE }),
         false => Ok(()),
     }
+}
+
+fn with_line_feeds(text: &str) -> String {
+    text.replace("\r\n", "\n").replace('\r', "\n")
 }
 
 /// Returns a file without its byte-order mark.

@@ -1,10 +1,9 @@
 //! A replica of a periodic job. It runs until its input ends, and logs each attempt below `/log`.
 
 use std::ops::Range;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use tokio::io::{AsyncReadExt, stdin};
-use znode::__private::utc;
 use znode::{CreateMode, Op, Supervisor, Version};
 use znode_recipes::{PeriodicJob, Term};
 
@@ -56,5 +55,5 @@ async fn attempt(
 }
 
 fn iso(time: SystemTime) -> Result<String> {
-    Ok(utc::iso(time.duration_since(UNIX_EPOCH)?.as_millis().try_into()?))
+    Ok(format!("{:.3}", jiff::Timestamp::try_from(time)?))
 }

@@ -13,7 +13,6 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::time::sleep;
 use znode::__private::task::wall_clock;
-use znode::__private::utc;
 use znode::{Client, ConnectOptions, CreateMode, Parents, Supervisor, Version, Zxid};
 use znode_recipes::{LeaderSelector, LockOptions, PeriodicJob, RecipeError, RecipeErrorKind, Term};
 use znode_testing::{ClusterSpec, Fault, InstanceSpec, Simulation, World};
@@ -125,7 +124,7 @@ impl Scene {
 }
 
 pub(crate) fn iso(time: SystemTime) -> String {
-    utc::iso(time.duration_since(UNIX_EPOCH).unwrap().as_millis().try_into().unwrap())
+    format!("{:.3}", jiff::Timestamp::try_from(time).unwrap())
 }
 
 fn succeed(_: usize, _: Term) -> Work {

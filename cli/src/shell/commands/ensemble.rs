@@ -82,10 +82,10 @@ pub(super) fn version() -> Answer {
 
 async fn read_members(file: &str) -> Result<Vec<String>, String> {
     let path = std::path::PathBuf::from(file);
-    let read =
-        tokio::task::spawn_blocking(move || znode::__private::limited_file::read_text(&path));
-    let text = read.await.unwrap_or_else(|error| Err(error.into()));
-    let text = text.map_err(|error| format!("{file}: {error}"))?;
+    let read = tokio::task::spawn_blocking(move || znode::__private::limited_file::read(&path));
+    let bytes = read.await.unwrap_or_else(|error| Err(error.into()));
+    let bytes = bytes.map_err(|error| format!("{file}: {error}"))?;
+    let text = crate::lines::decode(&bytes).map_err(|why| format!("{file}: {why}"))?;
     members(&text).map_err(|line| {
         format!("{file}: the line {line:?} must begin with server.id=, group.id= or weight.id=")
     })
@@ -95,7 +95,7 @@ async fn read_members(file: &str) -> Result<Vec<String>, String> {
 /// in the file, returns that line as an error.
 fn members(text: &str) -> Result<Vec<String>, &str> {
     let mut members = Vec::new();
-    let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
+    let lines = text.lines().map(str::trim);
     for line in lines.filter(|line| !line.is_empty() && !line.starts_with(['#', '!'])) {
         let (key, _) = line.split_once('=').ok_or(line)?;
         match key.split('.').next() {

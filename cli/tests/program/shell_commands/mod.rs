@@ -265,10 +265,9 @@ async fn lines_that_are_not_valid_utf_8_are_reported() {
     let lines = stream::iter([Err(not_text), Ok("create /a".to_owned())]);
     let written = run_with(&server, client, lines, false).await;
     assert!(!written.has_succeeded);
-    assert_eq!(
-        (&*written.errors, &*written.answers),
-        ("the line is not UTF-8 text\n", "Created /a\n")
-    );
+    let errors = written.errors;
+    assert!(errors.starts_with("line 1 of the script: the text is not UTF-8"), "{errors}");
+    assert_eq!(written.answers, "Created /a\n");
 }
 
 #[tokio::test]

@@ -5,9 +5,16 @@
 //! version 0.1.3 reads, but are read with any offset. In the code, times are milliseconds since 1970.
 
 use std::fmt;
-use std::ops::RangeInclusive;
+use std::time::Duration;
 
-use znode::__private::utc;
+use jiff::SignedDuration;
+use jiff::civil::{DateTime, datetime};
+use jiff::fmt::temporal::Pieces;
+use jiff::tz::Offset;
+
+/// The time 0, in UTC. Times are civil here, because jiff's `Timestamp` ends a day before
+/// [`TIME_MAX`].
+const EPOCH: DateTime = datetime(1970, 1, 1, 0, 0, 0, 0);
 
 /// The last time whose year has four digits.
 const TIME_MAX: i64 = 253_402_300_799_999;
@@ -52,7 +59,7 @@ impl Checkpoint {
 
     pub(super) fn encode(self) -> String {
         match self {
-            Self::DoneUntil(time) => utc::iso(time),
+            Self::DoneUntil(time) => format_time(time),
             Self::Begun(period) => period.to_string(),
         }
     }
@@ -67,86 +74,33 @@ impl Period {
 
 impl fmt::Display for Period {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", utc::iso(self.start), utc::iso(self.end))
+        write!(f, "{}/{}", format_time(self.start), format_time(self.end))
     }
 }
 
-/// Parses a time of RFC 3339, such as `2026-03-01T12:30:05.250Z` or `2026-03-01 13:30:05+01:00`.
-/// A time without an offset is refused, because the operator may mean any zone.
+/// Formats a time as in `2026-03-01T12:30:05.250Z`. A time beyond the calendar, which only an error
+/// or a log line can contain, stays a number.
+pub(super) fn format_time(time: i64) -> String {
+    match EPOCH.checked_add(SignedDuration::from_millis(time)) {
+        Ok(utc) => format!("{utc:.3}Z"),
+        Err(_) => format!("{time} ms since 1970"),
+    }
+}
+
+/// Parses a time of ISO 8601, such as `2026-03-01T12:30:05.250Z` or `2026-03-01 13:30:05+01:00`.
+/// A time without an offset is refused, because the operator may mean any zone. The result is
+/// rounded down, so no due time is skipped.
 fn parse_time(text: &str) -> Option<i64> {
-    let (date, time) = text.split_once(['T', 't', ' '])?;
-    let (clock, offset) = time.split_at(time.find(['Z', 'z', '+', '-'])?);
-    // `date -Ins` writes a comma.
-    let (clock, fraction) = clock.split_once(['.', ',']).unwrap_or((clock, "0"));
-    let (hours_and_minutes, seconds) = clock.rsplit_once(':')?;
-
-    let local_minutes = parse_date(date)? * 24 * 60 + parse_minutes(hours_and_minutes)?;
-    let minutes = local_minutes - parse_offset(offset)?;
-    let seconds = minutes * 60 + parse_digits(seconds, 2, 0..=59)?;
-    let time = seconds * 1000 + parse_millis(fraction)?;
-
-    (0..=TIME_MAX).contains(&time).then_some(time)
-}
-
-/// Parses `2026-03-01` into days since 1970.
-fn parse_date(text: &str) -> Option<i64> {
-    let (year, rest) = text.split_once('-')?;
-    let (month, day) = rest.split_once('-')?;
-    let year = parse_digits(year, 4, 1..=9999)?;
-    let month = parse_digits(month, 2, 1..=12)?;
-
-    let first = days_since_1970(year, month, 1);
-    let first_of_next = days_since_1970(year + month / 12, month % 12 + 1, 1);
-    Some(first + parse_digits(day, 2, 1..=first_of_next - first)? - 1)
-}
-
-/// Parses `Z`, `+01:00` or `-03:30` into minutes ahead of UTC. Also parses `+01`, as PostgreSQL
-/// prints an offset of whole hours.
-fn parse_offset(text: &str) -> Option<i64> {
-    let (sign, distance) = match text.split_at_checked(1)? {
-        ("Z" | "z", "") => return Some(0),
-        ("+", ahead) => (1, ahead),
-        ("-", behind) => (-1, behind),
-        _ => return None,
-    };
-    let whole_hours = parse_digits(distance, 2, 0..=23).map(|hours| hours * 60);
-    Some(sign * whole_hours.or_else(|| parse_minutes(distance))?)
-}
-
-/// Parses `12:30` into minutes.
-fn parse_minutes(text: &str) -> Option<i64> {
-    let (hours, minutes) = text.split_once(':')?;
-    Some(parse_digits(hours, 2, 0..=23)? * 60 + parse_digits(minutes, 2, 0..=59)?)
-}
-
-/// Parses the digits of a fraction of a second. It rounds down, so no due time is skipped.
-fn parse_millis(digits: &str) -> Option<i64> {
-    if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
+    let pieces = Pieces::parse(text).ok()?;
+    let local = pieces.date().to_datetime(pieces.time()?);
+    let offset = pieces.to_numeric_offset()?.duration_since(Offset::UTC);
+    // No zone is a day away from UTC, and a named zone could contradict the offset.
+    if offset.as_hours().abs() >= 24 || pieces.time_zone_annotation().is_some() {
         return None;
     }
-    format!("{digits:0<3.3}").parse().ok()
-}
 
-/// Parses a number of exactly `len` digits.
-fn parse_digits(text: &str, len: usize, allowed: RangeInclusive<i64>) -> Option<i64> {
-    if text.len() != len || !text.bytes().all(|byte| byte.is_ascii_digit()) {
-        return None;
-    }
-    text.parse().ok().filter(|number| allowed.contains(number))
-}
-
-/// Converts a date of the Gregorian calendar.
-fn days_since_1970(year: i64, month: i64, day: i64) -> i64 {
-    const DAYS_BEFORE_1970: i64 = 719_468; // since the 1st of March in the year 0
-
-    // Years begin in March here, so that a leap day is the last day of its year.
-    let year = if month < 3 { year - 1 } else { year };
-    let months_since_march = (month + 9) % 12;
-    let leap_days = year / 4 - year / 100 + year / 400;
-    // From March on, the lengths of the months repeat every five months, which have 153 days.
-    let day_of_year = (153 * months_since_march + 2) / 5 + day - 1;
-
-    365 * year + leap_days + day_of_year - DAYS_BEFORE_1970
+    let since_1970 = Duration::try_from(local.duration_since(EPOCH) - offset).ok()?;
+    i64::try_from(since_1970.as_millis()).ok().filter(|time| *time <= TIME_MAX)
 }
 
 #[cfg(test)]
@@ -214,7 +168,9 @@ mod tests {
             "2024-02-29T00:00:00+24:00",
             "2024-02-29T00:00:00+01:60",
             "2024-02-29T00:00:00+01:00Z",
+            "2024-02-29T00:00:00+01:00[UTC]",
             "1970-01-01T00:59:59+01:00",
+            "1969-12-31T23:59:59.9999Z",
             "9999-12-31T23:00:00-01:00",
             "1969-12-31T23:59:59Z",
             "202é-02-29T00:00:00Z",
@@ -227,11 +183,17 @@ mod tests {
         }
     }
 
+    #[test]
+    fn time_beyond_the_calendar_is_shown_as_a_number() {
+        assert_eq!(format_time(TIME_MAX + 1), "253402300800000 ms since 1970");
+        assert_eq!(format_time(i64::MIN), "-9223372036854775808 ms since 1970");
+    }
+
     proptest! {
         /// A checkpoint holds only times from 1970 to the year 9999.
         #[test]
         fn each_time_is_read_as_it_was_written(time in 0..=TIME_MAX) {
-            prop_assert_eq!(parse_time(&utc::iso(time)), Some(time));
+            prop_assert_eq!(parse_time(&format_time(time)), Some(time));
         }
     }
 }

@@ -17,11 +17,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use futures::FutureExt;
 use tokio::sync::watch::Receiver;
 use tokio::time::Instant;
-use znode::__private::{Backoff, ClientInternals, utc};
+use znode::__private::{Backoff, ClientInternals};
 use znode::{Client, OneshotWatcher, Path, Version};
 
 use super::PeriodicJob;
-use super::checkpoint::{Checkpoint, Period};
+use super::checkpoint::{Checkpoint, Period, format_time};
 use super::clocks::{self, Clocks};
 use super::store::{Store, Stored};
 use crate::error::{LostReason, RecipeError, RecipeErrorKind};
@@ -283,8 +283,8 @@ impl Runner {
         let clocks = Clocks { host: wall_clock_ms(), servers };
 
         if !clocks.agree() {
-            let host_time = utc::iso(clocks.host);
-            let server_time = utc::iso(clocks.servers);
+            let host_time = format_time(clocks.host);
+            let server_time = format_time(clocks.servers);
             let message = "the clocks of this host and of ZooKeeper differ, which can delay a job";
             log_limited!(warn, self.client(), message, &self.job.path, host_time, server_time);
         }
@@ -436,7 +436,7 @@ impl Runner {
         }
         if has_changed && is_far_ahead {
             let checkpoint = valid.encode();
-            let host_time = utc::iso(now);
+            let host_time = format_time(now);
             let message = "the checkpoint of a job lies in the future; no period runs until then";
             log_limited!(warn, self.client(), message, &self.job.path, checkpoint, host_time);
         }
@@ -465,8 +465,8 @@ impl Runner {
         Period::new(start, end).ok_or_else(|| {
             let what = format!(
                 "the schedule has returned {} for {}; expected a later time, before the year 10000",
-                utc::iso(end),
-                utc::iso(start)
+                format_time(end),
+                format_time(start)
             );
             RecipeError::invalid_argument(&self.job.path, what)
         })

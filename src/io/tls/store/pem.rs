@@ -1,5 +1,6 @@
 //! Reads PEM: certificates and private keys as text.
 
+use encoding_rs::UTF_8;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
@@ -7,6 +8,7 @@ use super::{Identity, StoreError};
 
 const BEGIN: &str = "-----BEGIN ";
 const DASHES: &str = "-----";
+const NOT_TEXT: &str = "expected PEM in UTF-8, or in UTF-16 with a byte order mark";
 
 /// One item of a PEM text, such as a certificate.
 struct Section {
@@ -28,7 +30,7 @@ pub(super) fn read_identity(bytes: &[u8], password: &str) -> Result<Identity, St
 /// Returns all certificates of a PEM text. There may be none.
 pub(super) fn read_certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, StoreError> {
     let mut certificates = Vec::new();
-    for section in sections(&decode_text(bytes))? {
+    for section in sections(bytes)? {
         if matches!(&*section.label, "CERTIFICATE" | "X509 CERTIFICATE") {
             certificates.push(section.der()?.into());
         }
@@ -39,7 +41,7 @@ pub(super) fn read_certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'stat
 /// Returns the first private key of a PEM text, after decrypting it if needed.
 #[cfg_attr(not(feature = "tls-key-stores"), expect(unused_variables, reason = "not decrypted"))]
 pub(super) fn read_key(bytes: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, StoreError> {
-    for section in sections(&decode_text(bytes))? {
+    for section in sections(bytes)? {
         if !section.label.ends_with("PRIVATE KEY") {
             continue;
         }
@@ -66,23 +68,10 @@ pub(super) fn read_key(bytes: &[u8], password: &str) -> Result<PrivateKeyDer<'st
     Err(StoreError::NoKey)
 }
 
-/// Decodes a text in the encodings that editors and shells write. PowerShell, for example, writes
-/// UTF-16.
-fn decode_text(bytes: &[u8]) -> String {
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => decode_utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => decode_utf16(rest, u16::from_be_bytes),
-        _ => String::from_utf8_lossy(bytes).into_owned(),
-    }
-}
-
-fn decode_utf16(bytes: &[u8], to_unit: fn([u8; 2]) -> u16) -> String {
-    let units: Vec<u16> = bytes.chunks_exact(2).map(|pair| to_unit([pair[0], pair[1]])).collect();
-    String::from_utf16_lossy(&units)
-}
-
-/// Splits a PEM text into its items. Text between them is ignored.
-fn sections(text: &str) -> Result<Vec<Section>, StoreError> {
+/// Splits a PEM text into its items. Text between them is ignored, whatever its encoding is.
+fn sections(bytes: &[u8]) -> Result<Vec<Section>, StoreError> {
+    // A byte order mark overrides the encoding: PowerShell, for example, writes UTF-16.
+    let (text, ..) = UTF_8.decode(bytes);
     // Environment variables often contain `\n` in place of the end of a line.
     let text = text.replace("\\n", "\n");
 
@@ -96,6 +85,10 @@ fn sections(text: &str) -> Result<Vec<Section>, StoreError> {
         sections.push(Section { label: label.to_owned(), body: body.to_owned() });
         rest = after;
     }
+
+    if sections.is_empty() && text.contains('\0') {
+        return Err(StoreError::damaged(NOT_TEXT));
+    }
     Ok(sections)
 }
 
@@ -107,6 +100,10 @@ impl Section {
     /// Decodes the Base64 body, whatever the label is.
     fn der(&self) -> Result<Vec<u8>, StoreError> {
         let base64: String = self.body.split_whitespace().collect();
+        if base64.contains(char::REPLACEMENT_CHARACTER) {
+            return Err(StoreError::damaged(NOT_TEXT));
+        }
+
         // rustls exposes its Base64 decoder only through PEM items with a label that it knows.
         let pem = format!("-----BEGIN CERTIFICATE-----\n{base64}\n-----END CERTIFICATE-----\n");
         let der = CertificateDer::from_pem_slice(pem.as_bytes()).map_err(StoreError::damaged)?;

@@ -3,8 +3,9 @@
 use std::fmt::{self, Write as _};
 use std::io::{self, Write as _};
 use std::sync::OnceLock;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
+use jiff::Timestamp;
 use tracing::field::Field;
 use tracing::level_filters::LevelFilter;
 use tracing::{Event, Level};
@@ -76,9 +77,8 @@ fn lost_lines(count: u64) -> String {
 
 #[expect(clippy::disallowed_methods, reason = "an event is logged with its time")]
 fn line(level: Level, text: &str) -> String {
-    let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let time = znode_testing::timestamp(since_1970);
-    format!("{time} {level:5} {}\n", escape(text))
+    let time = Timestamp::try_from(SystemTime::now()).unwrap_or_default();
+    format!("{time:.3} {level:5} {}\n", escape(text))
 }
 
 /// Escapes line ends, and the characters that could make a terminal show something else than the

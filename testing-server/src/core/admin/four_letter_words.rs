@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use znode::__private::proto::{OpCode, SessionId};
 
 use super::stats::ConnectionStats;
-use super::text::mean;
+use super::text::{date, mean};
 use super::{Whitelist, Word};
 use crate::core::connection::{Connection, Phase};
 use crate::core::input::FileSizes;
@@ -247,7 +247,7 @@ impl Replica {
             self.sessions.iter().count()
         );
         for (expires, sessions) in &buckets {
-            let expires = znode::__private::utc::java(self.wall_ms(*expires));
+            let expires = date(self.wall_ms(*expires));
             _ = writeln!(text, "{} expire at {expires}:", sessions.len());
             for session in sessions {
                 _ = writeln!(text, "\t{:#x}", session.id.0);
@@ -284,7 +284,7 @@ impl Replica {
         let total = self.connections.len();
         _ = writeln!(text, "Connections dump:\nConnections Sets ({sets})/({total}):");
         for (due, connections) in &buckets {
-            let due = znode::__private::utc::java(self.wall_ms(*due));
+            let due = date(self.wall_ms(*due));
             _ = writeln!(text, "{} expire at {due}:", connections.len());
             for (peer, id) in connections {
                 _ = writeln!(text, "\tip: /{peer} sessionId: {:#x}", id.0);

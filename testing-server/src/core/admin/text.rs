@@ -1,11 +1,14 @@
-//! Numbers in the format of Java, and timestamps for log lines.
+//! Numbers and dates in the format of Java.
 
-use std::time::Duration;
+use jiff::Timestamp;
 
-/// Formats a time for log lines, as in `2026-11-20T09:21:53.999Z`. `since_1970` is the time since
-/// the start of the year 1970 in UTC.
-pub fn timestamp(since_1970: Duration) -> String {
-    znode::__private::utc::iso(i64::try_from(since_1970.as_millis()).unwrap_or(i64::MAX))
+/// Formats milliseconds since 1970 as `java.util.Date` does: `Sun Mar 01 12:30:05 UTC 2026`. A time
+/// beyond the calendar stays a number.
+pub(super) fn date(ms: i64) -> String {
+    match Timestamp::from_millisecond(ms) {
+        Ok(time) => time.strftime("%a %b %d %T UTC %Y").to_string(),
+        Err(_) => ms.to_string(),
+    }
 }
 
 /// Rounds a mean to four decimal places and formats it as Java formats a `double`.
@@ -22,10 +25,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn timestamps_have_milliseconds_and_are_in_utc() {
-        let at = Duration::from_millis(1_795_166_513_007);
-        assert_eq!(timestamp(at), "2026-11-20T09:21:53.007Z");
-        assert_eq!(timestamp(Duration::ZERO), "1970-01-01T00:00:00.000Z");
+    fn dates_have_the_format_of_java() {
+        assert_eq!(date(0), "Thu Jan 01 00:00:00 UTC 1970");
+        assert_eq!(date(1_553_590_258_999), "Tue Mar 26 08:50:58 UTC 2019");
+        assert_eq!(date(i64::MAX), "9223372036854775807");
     }
 
     #[test]
