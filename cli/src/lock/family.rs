@@ -1,259 +1,345 @@
-//! Finds the processes of a command that shares the process group of `znode`.
+//! Finds the processes of a command.
 //!
-//! Only one process group can use a terminal. So if there is a terminal, the command stays in the
-//! group of its caller, together with the calling script and the rest of a pipeline. Signals must
-//! not reach those, so the processes of the command are found one by one, by their parents.
+//! A process group is not enough. `timeout`, `setsid` and `su` put their program into another one.
+//! And on a terminal, the command shares its group with the calling script and the rest of a
+//! pipeline, which signals must not reach. So the processes are found one by one, by their parents.
 //!
-//! On Linux, a process whose parent has ended is adopted by the process that runs the command. If
-//! that one was killed, the process that holds the lock recognises them by their environment.
+//! On Linux, a process whose parent has ended is adopted by the process that runs the command. The
+//! process that holds the lock recognises such an orphan by what it has inherited.
 
-use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::fs::{self, File};
-use std::io::{self, Read as _};
-use std::path::Path;
-use std::process::Command;
 
-use nix::unistd::{Pid, getpgid, getpgrp, getpid};
+use nix::errno::Errno;
+use nix::sys::signal::{kill, killpg};
+use nix::unistd::{Pid, getpgid, getpid};
+
+use super::descriptor::{Descriptor, Reader};
+use super::table::{Process, Start, environment, processes};
 
 /// The environment variable with the id of the process that runs the command.
 pub(super) const SUPERVISOR: &str = "ZNODE_LOCK_PID";
 /// The environment variable with the fencing token of the lock.
 pub(super) const TOKEN: &str = "ZNODE_LOCK_TOKEN";
 
-/// The first size of the buffer for a process's environment, in bytes. Linux allows 6 MiB, but
-/// clearing such a buffer slows a search down so much that it misses short-lived processes.
-const ENVIRONMENT_BUFFER: usize = 16 << 10;
-
-/// A command, and the processes that it has started. Those in a process group of their own do not
-/// count, unless the command itself has created that group, as `timeout` does.
+/// A command, and the processes that it has started.
 #[derive(Debug)]
 pub(super) struct Family {
-    command: Pid,
-    group: Pid,
-    orphans: Orphans,
-    /// The members at the last search.
-    known: RefCell<BTreeSet<Pid>>,
+    /// The id of the command, and of its process group if it has its own. `None` once both have
+    /// ended, because an unrelated process can then get that id.
+    command: Option<Pid>,
+    descriptor: Descriptor,
+    znode: Znode,
+    /// The members that were found earlier. They stay members when their parents end.
+    known: BTreeSet<(Pid, Start)>,
+    /// Whether daemons are no members: processes that have left the command's group, have closed
+    /// the descriptor, and are not the child of a member.
+    spares_daemons: bool,
+    /// Only the process that runs the command has it.
+    reader: Option<Reader>,
 }
 
-/// How processes of a command are recognised after their parent has ended.
-#[derive(Debug, Clone)]
-pub(super) enum Orphans {
-    /// They are children of this process, except those that it had before.
-    Adopted { except: BTreeSet<Pid> },
-    /// Their environment contains these entries.
-    Marked([String; 2]),
+/// The two processes of `znode`, which are no members.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Znode {
+    pub(super) supervisor: Pid,
+    pub(super) holder: Pid,
+    /// The supervisor's process group. On a terminal, the command shares it.
+    pub(super) group: Pid,
+    /// The fencing token in the command's environment.
+    pub(super) token: i64,
+    /// Whether each other child of the supervisor is a member, as [`adopt_orphans`] has returned.
+    pub(super) adopts_only_members: bool,
 }
 
 /// The result of one search for the members of a family.
 #[derive(Debug)]
-pub(super) struct Search {
-    /// The members that have not ended.
-    pub(super) running: BTreeSet<Pid>,
-    /// Whether the search could decide for each process whether it is a member.
-    pub(super) is_complete: bool,
-}
-
-/// A line of the table of processes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Process {
-    id: Pid,
-    parent: Pid,
-    /// Whether all of its threads have ended, and it was not reaped yet.
-    pub(super) is_zombie: bool,
-}
-
-impl Orphans {
-    /// Makes this process adopt the orphans of the children that it starts from now on, if the
-    /// system can do that.
-    pub(super) fn adopt() -> io::Result<Self> {
-        #[cfg(target_os = "linux")]
-        nix::sys::prctl::set_child_subreaper(true)?;
-        // A shell leaves children to the program that replaces it, as in `znode … > >(tee log)`.
-        let children = processes(&[getpgrp()]).into_iter().filter(|one| one.parent == getpid());
-        Ok(Self::Adopted { except: children.map(|child| child.id).collect() })
-    }
-
-    /// Recognises the orphans of the command that another process runs with this token. They have
-    /// inherited the id of that process and the token as environment variables.
-    pub(super) fn marked(supervisor: Pid, token: i64) -> Self {
-        Self::Marked([format!("{SUPERVISOR}={supervisor}"), format!("{TOKEN}={token}")])
-    }
-
-    /// Returns whether the process is an orphan of the command. An unreadable environment means
-    /// that it is not. An empty one gives `None`, because Linux also shows it during `exec`.
-    fn contain(&self, process: &Process) -> Option<bool> {
-        match self {
-            Self::Adopted { except } => {
-                Some(process.parent == getpid() && !except.contains(&process.id))
-            }
-            Self::Marked(marks) => {
-                let Ok(all) = environment(process.id) else { return Some(false) };
-                if all.is_empty() {
-                    return None;
-                }
-                let entries = || all.split(|byte| *byte == 0);
-                Some(marks.iter().all(|mark| entries().any(|entry| entry == mark.as_bytes())))
-            }
-        }
-    }
+struct Search {
+    /// The members that have not ended. Zombies do not count: in a container, there may be no
+    /// process that reaps them.
+    running: Vec<Process>,
+    /// Whether the search could decide for each process in the group of `znode` whether it is a
+    /// member.
+    is_complete: bool,
 }
 
 impl Family {
-    /// Creates the family of a command that was started in the process group `group`.
-    pub(super) fn new(command: Pid, group: Pid, orphans: Orphans) -> Self {
-        Self { command, group, orphans, known: RefCell::new([command].into()) }
+    pub(super) fn new(
+        command: Pid,
+        descriptor: Descriptor,
+        reader: Option<Reader>,
+        znode: Znode,
+    ) -> Self {
+        let known = BTreeSet::new();
+        Self { command: Some(command), descriptor, znode, known, spares_daemons: false, reader }
     }
 
-    pub(super) fn command(&self) -> Pid {
+    /// Returns the id of the command while it or a process group with its id exists. Call this
+    /// regularly, so that the id is forgotten before the system can use it again.
+    pub(super) fn check_command(&mut self) -> Option<Pid> {
+        let is_unused = |command: &mut Pid| {
+            kill(*command, None) == Err(Errno::ESRCH) && killpg(*command, None) == Err(Errno::ESRCH)
+        };
+        self.command.take_if(is_unused);
         self.command
     }
 
-    /// Searches for the members that have not ended.
-    pub(super) fn search(&self) -> Search {
-        let all = processes(&[self.group, self.command]);
-        let mut known = self.known.borrow_mut();
-        let mut is_complete = true;
-        let (mut members, mut others): (Vec<Process>, Vec<Process>) =
-            all.into_iter().partition(|one| {
-                let is_member =
-                    if known.contains(&one.id) { Some(true) } else { self.orphans.contain(one) };
-                is_complete &= is_member.is_some() || one.is_zombie;
-                is_member == Some(true)
-            });
-
-        // Add the children of each member, and then theirs.
-        let mut next = 0;
-        while let Some(parent) = members.get(next).map(|member| member.id) {
-            members.extend(others.extract_if(.., |other| other.parent == parent));
-            next += 1;
-        }
-
-        // Once the command has ended, an unrelated process can get its id.
-        let has_command = known.contains(&self.command) && getpgid(Some(self.command)).is_ok();
-        *known = members.iter().map(|member| member.id).collect();
-
-        // The command counts even if the table of processes cannot be read.
-        if has_command && known.insert(self.command) {
-            members.push(Process { id: self.command, parent: self.group, is_zombie: false });
-        }
-        let running = members.iter().filter(|member| !member.is_zombie).map(|member| member.id);
-        Search { running: running.collect(), is_complete }
+    /// Makes daemons no members from now on.
+    pub(super) fn spare_daemons(&mut self) {
+        self.spares_daemons = true;
+        self.known.clear();
     }
+
+    /// Returns the members that have not ended.
+    pub(super) fn members(&mut self) -> Vec<Process> {
+        self.search().running
+    }
+
+    /// Returns the members that have not ended. They stay members even if they become daemons, as
+    /// happens when a signal ends their parent.
+    pub(super) fn receivers(&mut self) -> Vec<Process> {
+        let members = self.members();
+        self.remember(&members);
+        members
+    }
+
+    /// Returns whether a member is in the process group in which the command runs.
+    pub(super) fn is_in_group(&self, member: &Process) -> bool {
+        member.group == self.znode.group
+            || self.command.is_some_and(|command| [member.id, member.group].contains(&command))
+    }
+
+    /// Returns whether a member still runs.
+    pub(super) fn is_running(&mut self) -> bool {
+        self.check_command();
+        // A search can miss a process that is started meanwhile by one that then ends.
+        self.is_descriptor_open() || (0..2).any(|_| !self.members().is_empty())
+    }
+
+    /// Returns whether a member still runs in the process group in which the command runs.
+    pub(super) fn is_group_running(&mut self) -> bool {
+        (0..2).any(|_| self.members().iter().any(|member| self.is_in_group(member)))
+    }
+
+    /// Returns whether a member still runs, or a process that cannot be recognised at the moment.
+    /// That can last forever, so the caller must limit its wait.
+    pub(super) fn may_be_running(&mut self) -> bool {
+        (0..2).any(|_| {
+            let search = self.search();
+            !search.is_complete || !search.running.is_empty()
+        })
+    }
+
+    fn is_descriptor_open(&self) -> bool {
+        self.reader.as_ref().is_some_and(Reader::has_writers)
+    }
+
+    fn search(&mut self) -> Search {
+        let mut all = processes();
+        if let Some(command) = self.check_command()
+            && !all.iter().any(|one| [one.id, one.group].contains(&command))
+        {
+            all.push(unlisted(command));
+        }
+
+        // A process that is older than this one cannot have inherited anything from the command.
+        let own_start = all.iter().find(|one| one.id == getpid()).map(|own| own.start.clone());
+        all.retain(|one| ![self.znode.supervisor, self.znode.holder].contains(&one.id));
+
+        let mut is_complete = true;
+        let mut running = extract_with_descendants(&mut all, |one| {
+            if self.is_known(one) || [Some(one.id), Some(one.group)].contains(&self.command) {
+                return true;
+            }
+            if self.znode.adopts_only_members {
+                return one.parent == self.znode.supervisor;
+            }
+            if one.is_zombie || own_start.as_ref().is_some_and(|own| one.start < *own) {
+                return false;
+            }
+
+            let is_marked = self.is_marked(one);
+            is_complete &= is_marked.is_some() || one.group != self.znode.group;
+            is_marked == Some(true)
+        });
+        running.retain(|member| !member.is_zombie);
+
+        if self.spares_daemons {
+            // A daemon looks like a member while it starts, so nothing is remembered here.
+            running = self.without_daemons(running);
+        } else {
+            self.remember(&running);
+        }
+        Search { running, is_complete }
+    }
+
+    fn without_daemons(&self, mut all: Vec<Process>) -> Vec<Process> {
+        let has_descriptor = |one: &Process| self.descriptor.is_open_in(one.id);
+        let members = extract_with_descendants(&mut all, |one| {
+            self.is_known(one) || self.is_in_group(one) || has_descriptor(one) == Some(true)
+        });
+
+        if members.is_empty() && self.is_descriptor_open() {
+            // A process that does not show its descriptors must have it.
+            return extract_with_descendants(&mut all, |one| has_descriptor(one).is_none());
+        }
+        members
+    }
+
+    /// Returns whether a process has inherited the descriptor, or the command's variables. An empty
+    /// environment gives `None`, because Linux also shows it during `exec`.
+    fn is_marked(&self, process: &Process) -> Option<bool> {
+        if self.descriptor.is_open_in(process.id) == Some(true) {
+            return Some(true);
+        }
+
+        let Ok(all) = environment(process.id) else { return Some(false) };
+        if all.is_empty() {
+            return None;
+        }
+
+        let Znode { supervisor, token, .. } = self.znode;
+        let marks = [format!("{SUPERVISOR}={supervisor}"), format!("{TOKEN}={token}")];
+        let entries = || all.split(|byte| *byte == 0);
+        Some(marks.iter().all(|mark| entries().any(|entry| entry == mark.as_bytes())))
+    }
+
+    fn is_known(&self, process: &Process) -> bool {
+        self.known.contains(&(process.id, process.start.clone()))
+    }
+
+    fn remember(&mut self, members: &[Process]) {
+        self.known = members.iter().map(|member| (member.id, member.start.clone())).collect();
+    }
+}
+
+/// Makes this process adopt the orphans among its descendants, if the system can do that. Returns
+/// whether it will adopt only those of the command that it starts next.
+pub(super) fn adopt_orphans(holder: Pid) -> bool {
+    #[cfg(target_os = "linux")]
+    let adopts = nix::sys::prctl::set_child_subreaper(true).is_ok();
+    #[cfg(not(target_os = "linux"))]
+    let adopts = false;
+
+    // The first process of a container adopts all its orphans. And a shell leaves its children to
+    // the program that replaces it, as in `znode … > >(tee log)`. They can leave orphans, too.
+    let is_inherited = |one: &Process| one.parent == getpid() && one.id != holder;
+    adopts && getpid().as_raw() != 1 && !processes().iter().any(is_inherited)
 }
 
 /// Reaps the adopted processes that end, and never returns. The runtime reaps the children `own`.
 #[cfg(target_os = "linux")]
-pub(super) async fn reap_orphans(mut ended: tokio::signal::unix::Signal, own: [Option<Pid>; 2]) {
+pub(super) async fn reap_orphans(mut ended: tokio::signal::unix::Signal, own: [Pid; 2]) {
     use nix::sys::wait::{Id, WaitPidFlag, waitid, waitpid};
 
     // `WNOWAIT` only finds a child that has ended, and leaves it to be reaped.
     let peek = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
     while ended.recv().await.is_some() {
         while let Some(child) = waitid(Id::All, peek).ok().and_then(|status| status.pid())
-            && !own.contains(&Some(child))
+            && !own.contains(&child)
             && waitpid(child, None).is_ok()
         {}
     }
 }
 
-/// Returns the processes of these process groups.
-pub(super) fn processes(groups: &[Pid]) -> Vec<Process> {
-    let is_member = |id: Pid| getpgid(Some(id)).is_ok_and(|group| groups.contains(&group));
-    if !Path::new("/proc/self/stat").exists() {
-        return from_ps().into_iter().filter(|process| is_member(process.id)).collect();
+/// Removes the processes that match from `all`, with their descendants, and returns them.
+fn extract_with_descendants(
+    all: &mut Vec<Process>,
+    mut matches: impl FnMut(&Process) -> bool,
+) -> Vec<Process> {
+    let mut found: Vec<Process> = all.extract_if(.., |one| matches(one)).collect();
+    let mut next = 0;
+    while let Some(parent) = found.get(next).map(|one| one.id) {
+        found.extend(all.extract_if(.., |other| other.parent == parent));
+        next += 1;
     }
-
-    let entries = fs::read_dir("/proc").into_iter().flatten();
-    let ids = entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
-    ids.map(Pid::from_raw).filter(|id| is_member(*id)).filter_map(from_proc).collect()
+    found
 }
 
-/// Reads a process's environment in one call, because an `exec` between two calls would cut it off.
-fn environment(id: Pid) -> io::Result<Vec<u8>> {
-    let mut all = vec![0; ENVIRONMENT_BUFFER];
-    loop {
-        let len = File::open(format!("/proc/{id}/environ"))?.read(&mut all)?;
-        if len < all.len() {
-            all.truncate(len);
-            return Ok(all);
-        }
-        all = vec![0; 2 * len];
+/// Stands for a command or its process group that exists, but is not in the table of processes.
+/// The table can be unreadable, or hide the processes of other users.
+fn unlisted(command: Pid) -> Process {
+    Process {
+        id: command,
+        parent: command,
+        group: getpgid(Some(command)).unwrap_or(command),
+        start: Start::Unknown,
+        name: "unknown".to_owned(),
+        is_zombie: false,
     }
-}
-
-fn from_proc(id: Pid) -> Option<Process> {
-    let stat = fs::read(format!("/proc/{id}/stat")).ok()?;
-    let stat = String::from_utf8_lossy(&stat);
-    // The name is in parentheses. The state and the parent follow; later, the number of threads.
-    let mut fields = stat.rsplit_once(") ")?.1.split(' ');
-    let state = fields.next()?;
-    let parent = Pid::from_raw(fields.next()?.parse().ok()?);
-
-    // The state is that of the main thread, and other threads may still run.
-    let is_zombie = state == "Z" && fields.nth(15)? == "1";
-    Some(Process { id, parent, is_zombie })
-}
-
-/// Returns all processes, on a system without Linux's `/proc`.
-fn from_ps() -> Vec<Process> {
-    let table =
-        Command::new("ps").args(["-A", "-o", "pid=", "-o", "ppid=", "-o", "stat="]).output();
-    let table = table.map(|table| table.stdout).unwrap_or_default();
-
-    let process = |line: &str| {
-        let mut fields = line.split_whitespace();
-        let id = Pid::from_raw(fields.next()?.parse().ok()?);
-        let parent = Pid::from_raw(fields.next()?.parse().ok()?);
-        Some(Process { id, parent, is_zombie: fields.next()?.starts_with('Z') })
-    };
-    String::from_utf8_lossy(&table).lines().filter_map(process).collect()
 }
 
 #[cfg(test)]
-mod tests {
-    use std::io::Write as _;
+pub(super) mod tests {
+    use std::io::{Read as _, Write as _};
+    use std::os::unix::process::CommandExt as _;
+    use std::process::{Child, Command, Stdio};
 
     use super::*;
 
-    #[test]
-    fn process_that_gets_the_id_of_an_ended_command_is_no_member() {
-        let unused = Pid::from_raw(i32::MAX);
-        let mut family = Family::new(unused, unused, Orphans::marked(unused, 1));
-        assert!(family.search().running.is_empty());
+    const UNUSED: Pid = Pid::from_raw(i32::MAX);
 
-        // A test cannot choose the id of a new process, so it changes that of the command.
-        family.command = getpid();
-        assert!(family.search().running.is_empty());
+    /// Returns the family of a command whose orphans cannot be recognised.
+    pub(in super::super) fn family_of(command: Pid) -> Family {
+        let znode = Znode {
+            supervisor: UNUSED,
+            holder: UNUSED,
+            group: UNUSED,
+            token: 1,
+            adopts_only_members: false,
+        };
+        Family::new(command, Descriptor { number: 0, inode: 0 }, None, znode)
     }
 
-    #[cfg(target_os = "linux")]
-    #[test]
-    fn environment_that_exceeds_the_first_buffer_is_read_whole() {
-        use std::process::Stdio;
-
-        let value = "x".repeat(3 * ENVIRONMENT_BUFFER);
+    /// Starts a process in its own group that runs until its input ends.
+    fn start_cat(variable: Option<(&str, &str)>) -> (Child, Pid) {
         let mut cat = Command::new("cat");
-        cat.env_clear().env("A", &value);
+        cat.env_clear().envs(variable).process_group(0);
         let mut cat = cat.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         // The echo shows that its `exec` is over.
         cat.stdin.as_mut().unwrap().write_all(b"\n").unwrap();
         cat.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
 
-        let all = environment(Pid::from_raw(cat.id().try_into().unwrap())).unwrap();
-        assert!(all == format!("A={value}\0").as_bytes(), "read {} bytes", all.len());
-        cat.wait().unwrap();
+        let id = Pid::from_raw(cat.id().try_into().unwrap());
+        (cat, id)
     }
 
     #[test]
-    fn each_table_of_processes_contains_this_process() {
-        let own = Process { id: getpid(), parent: nix::unistd::getppid(), is_zombie: false };
-        assert!(processes(&[getpgrp()]).contains(&own));
-        if Command::new("ps").output().is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
-            // Unlike `eprintln!`, this is shown for a test that passes.
-            writeln!(io::stderr(), "`ps` is not installed, so only /proc is tested").unwrap();
-        } else {
-            assert!(from_ps().contains(&own));
+    fn id_of_an_ended_command_is_forgotten() {
+        let (mut cat, id) = start_cat(None);
+        let mut family = family_of(id);
+        assert_eq!(family.check_command(), Some(id));
+
+        cat.wait().unwrap();
+        assert!(!family.is_running());
+        assert_eq!(family.command, None);
+    }
+
+    /// A test cannot choose the id of a new process, so it changes the start of the known one.
+    #[test]
+    fn process_that_gets_the_id_of_an_ended_member_is_no_member() {
+        let (mut cat, id) = start_cat(None);
+        let mut family = family_of(id);
+        assert!(family.is_running());
+        family.command = None;
+        assert!(family.is_running());
+
+        family.known = [(id, Start::Ticks(0))].into();
+        assert!(!family.is_running());
+        cat.wait().unwrap();
+    }
+
+    /// During `exec`, a process of the command has an empty environment, too.
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn command_may_still_run_while_an_environment_in_its_group_is_empty() {
+        for (variable, may_be_running) in [(None, true), (Some(("OTHER", "1")), false)] {
+            let (mut cat, group) = start_cat(variable);
+            let mut family = family_of(UNUSED);
+            family.znode.group = group;
+
+            assert_eq!(family.may_be_running(), may_be_running);
+            assert!(!family.is_running());
+            cat.wait().unwrap();
         }
     }
 }

@@ -13,7 +13,7 @@ use std::os::fd::AsFd as _;
 use std::time::Duration;
 
 use nix::sys::signal::{SigSet, Signal};
-use nix::unistd::{Pid, getpgid, getppid};
+use nix::unistd::{Pid, getpgid, getpid, getppid};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
 use tokio::net::unix::pipe::{Receiver, Sender};
 use tokio::task::{spawn_blocking, yield_now};
@@ -24,10 +24,10 @@ use znode_recipes::Guard;
 use super::acquire::Acquired;
 use super::clock::{Deadlines, now};
 use super::cooldown::{Cooldown, Decision, Record};
-use super::family::Orphans;
+use super::family::{Family, Znode};
 use super::interruption::{code_of_signal, interruption, release_interrupted};
 use super::messages::{Instruction, Report};
-use super::process::{PASSED_ON, Target};
+use super::process::{PASSED_ON, Receivers, send};
 use super::supervision::{Action, Input, Supervision, fallback_kill_time};
 use super::{FAILED, Job, NOT_ACQUIRED};
 use crate::ensembles::Settings;
@@ -48,7 +48,7 @@ const POLLS_AFTER_KILL_MAX: u32 = 100;
 
 /// How long this process waits until a message is written. Standard error may be stuck, for example
 /// if a terminal was stopped, and this process must end nevertheless.
-const MESSAGE_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const MESSAGE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The pipes to the process that runs the command.
 struct Pipes {
@@ -239,12 +239,17 @@ impl HeldLock {
 
         let mut lost = self.guard.lost();
         let mut lost_at = None;
-        let mut command = None;
+        let mut command: Option<Family> = None;
         let has_succeeded = loop {
             // If the machine was suspended, that time counts against each deadline that was renewed
             // before the suspension is detected. A late detection could thus end the command
             // needlessly, so check on each pass.
             self.deadlines.detect_suspend()?;
+
+            // The command's process can end long before the others that it has started.
+            if let Some(family) = &mut command {
+                family.check_command();
+            }
 
             let kill_at = match command {
                 Some(_) => fallback_kill_time(self.grace, session_timeout, safe_until, lost_at),
@@ -269,9 +274,8 @@ impl HeldLock {
                 }
                 line = signals.ignored_during(pipes.instructions.next_line()) => {
                     match line.ok().flatten().as_deref().and_then(Instruction::parse) {
-                        Some(Instruction::Started(process)) => {
-                            let orphans = Orphans::marked(self.supervisor, token);
-                            command = Target::new(process, self.supervisor_group, orphans);
+                        Some(Instruction::Started { command: id, descriptor }) => {
+                            command = Some(Family::new(id, descriptor, None, self.znode()));
                         }
                         Some(Instruction::Release { has_succeeded }) => break has_succeeded,
                         // The other process has died, so nothing else ends the command. A read
@@ -305,6 +309,17 @@ impl HeldLock {
         })
     }
 
+    fn znode(&self) -> Znode {
+        Znode {
+            supervisor: self.supervisor,
+            holder: getpid(),
+            group: self.supervisor_group,
+            token: self.guard.token().0,
+            // This process needs the family only if the supervisor has died or was stopped.
+            adopts_only_members: false,
+        }
+    }
+
     /// Returns the moment until which no other client can get the lock.
     fn safe_until(&mut self) -> io::Result<Moment> {
         let Some(deadline) = self.guard.deadline() else { return now() };
@@ -313,8 +328,8 @@ impl HeldLock {
     }
 
     /// Ends the command if the process that has started it has died or was stopped.
-    async fn end(&mut self, command: Option<Target>) -> io::Result<()> {
-        let Some(command) = command else { return Ok(()) };
+    async fn end(&mut self, command: Option<Family>) -> io::Result<()> {
+        let Some(mut command) = command else { return Ok(()) };
 
         let session_timeout = self.client.session_timeout();
         let mut supervision = Supervision::new(self.grace, session_timeout, self.safe_until()?);
@@ -323,17 +338,17 @@ impl HeldLock {
 
         let mut is_kill_due = false;
         let mut polls_after_kill = 0;
-        while command.is_running() && polls_after_kill < POLLS_AFTER_KILL_MAX {
+        while command.may_be_running() && polls_after_kill < POLLS_AFTER_KILL_MAX {
             for action in actions.drain(..) {
                 match action {
                     Action::Kill => is_kill_due = true,
-                    _ => drop(command.send(Signal::SIGTERM)),
+                    _ => drop(send(&mut command, Receivers::All, Signal::SIGTERM)),
                 }
             }
 
             // SIGKILL is repeated, because a process is not recognised during its `exec`. A command
             // of another user cannot be ended, so this process holds the lock while sending fails.
-            if is_kill_due && command.send(Signal::SIGKILL).is_ok() {
+            if is_kill_due && send(&mut command, Receivers::All, Signal::SIGKILL).is_ok() {
                 polls_after_kill += 1;
             }
 

@@ -5,7 +5,10 @@
 use std::fmt;
 use std::time::Duration;
 
+use nix::unistd::Pid;
 use znode::Moment;
+
+use super::descriptor::Descriptor;
 
 /// A message from the process that holds the lock to the process that runs the command.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -23,9 +26,8 @@ pub(super) enum Report {
 /// A message from the process that runs the command to the process that holds the lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Instruction {
-    /// The command was started. This is the id of its process or, if negative, of its process
-    /// group.
-    Started(i32),
+    /// The command was started as this process, and has inherited this descriptor.
+    Started { command: Pid, descriptor: Descriptor },
     /// The command has ended. It has succeeded if it has exited with 0, and was not asked to end.
     Release { has_succeeded: bool },
 }
@@ -62,7 +64,15 @@ impl Instruction {
     /// Parses a line. Returns `None` if the line is not a valid instruction.
     pub(super) fn parse(line: &str) -> Option<Self> {
         match line.split_once(' ') {
-            Some(("started", process)) => process.parse().ok().map(Self::Started),
+            Some(("started", rest)) => {
+                let mut numbers = rest.split(' ');
+                // For `kill`, lower ids mean whole groups, or all processes.
+                let command = numbers.next()?.parse().ok().filter(|id| *id > 1)?;
+                let number = numbers.next()?.parse().ok()?;
+                let inode = numbers.next()?.parse().ok()?;
+                let descriptor = Descriptor { number, inode };
+                Some(Self::Started { command: Pid::from_raw(command), descriptor })
+            }
             Some(("release", "succeeded")) => Some(Self::Release { has_succeeded: true }),
             Some(("release", "failed")) => Some(Self::Release { has_succeeded: false }),
             _ => None,
@@ -88,7 +98,9 @@ impl fmt::Display for Report {
 impl fmt::Display for Instruction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Started(process) => write!(f, "started {process}"),
+            Self::Started { command, descriptor } => {
+                write!(f, "started {command} {} {}", descriptor.number, descriptor.inode)
+            }
             Self::Release { has_succeeded: true } => f.write_str("release succeeded"),
             Self::Release { has_succeeded: false } => f.write_str("release failed"),
         }
@@ -112,13 +124,16 @@ mod tests {
             assert_eq!(Report::parse(&report.to_string()), Some(report));
         }
         for instruction in [
-            Instruction::Started(-4711),
+            Instruction::Started {
+                command: Pid::from_raw(4711),
+                descriptor: Descriptor { number: 10, inode: 815 },
+            },
             Instruction::Release { has_succeeded: true },
             Instruction::Release { has_succeeded: false },
         ] {
             assert_eq!(Instruction::parse(&instruction.to_string()), Some(instruction));
         }
-        for line in ["", "acquired 1 2", "safe-until soon", "lost", "released", "started"] {
+        for line in ["", "acquired 1 2", "safe-until soon", "lost", "released", "started 1 2 3"] {
             assert_eq!((Report::parse(line), Instruction::parse(line)), (None, None), "{line}");
         }
     }

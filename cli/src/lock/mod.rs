@@ -9,6 +9,7 @@
 mod acquire;
 mod clock;
 mod cooldown;
+mod descriptor;
 mod family;
 mod holder;
 mod interruption;
@@ -17,6 +18,7 @@ mod process;
 mod retry;
 mod supervision;
 mod supervisor;
+mod table;
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -57,10 +59,14 @@ The command gets the ZNODE_LOCK_PATH and ZNODE_LOCK_TOKEN environment variables.
 fencing token, which is higher for each later holder: systems that compare it can refuse a former
 holder. The command can use the terminal. On a terminal, `znode` names the holder while it waits.
 
-If the lock is lost, or no server has confirmed it in time, the command gets SIGTERM, and SIGKILL
-after the grace period. Other signals to `znode` are forwarded to the command. While `znode` waits
-for the lock or releases it, a signal ends `znode` itself, even if no server replies. The lock is
-then free when the session ends, at the latest.
+If the lock is lost, or no server has confirmed it in time, the command and the processes that it
+has started get SIGTERM, and SIGKILL after the grace period. Other signals to `znode` are forwarded
+to the command. While `znode` waits for the lock or releases it, a signal ends `znode` itself, even
+if no server replies. The lock is then free when the session ends, at the latest.
+
+If the command exits with 0 and leaves processes behind, the lock is held until they have ended. If
+it fails, they are terminated. Neither applies to a daemon: a process that has left the command's
+process group, and has closed the descriptor whose number is in ZNODE_LOCK_FD.
 
 With --cooldown, a command that exits with 0 is recorded in the node PATH-cooldown. A later call
 waits for the lock as usual. It then skips the command if the two calls asked for the lock less than

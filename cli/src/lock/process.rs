@@ -12,7 +12,7 @@ use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, close};
 
-use super::family::{Family, Orphans, processes};
+use super::family::Family;
 use super::{CANNOT_RUN, FAILED, NOT_FOUND};
 use crate::failure::report;
 
@@ -29,100 +29,72 @@ pub(super) const PASSED_ON: [Signal; 6] = [
 /// How often a family is searched for processes that were started while the others were killed.
 const KILL_ROUNDS_MAX: u32 = 100;
 
-/// The processes of a command.
-#[derive(Debug)]
-pub(super) enum Target {
-    /// The command has this process group of its own.
-    Group(Pid),
-    /// The command shares the process group of `znode`.
-    Family(Family),
+/// The processes of a command that get a signal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Receivers {
+    All,
+    /// Those in the process group in which the command runs. A process that has put its children
+    /// into other groups, as `timeout` does, decides itself which signals they get.
+    Group,
 }
 
-impl Target {
-    /// Creates a target from the number in `Instruction::Started`. `group` is the process group of
-    /// `znode`. Returns `None` if the number does not belong to a single process or process group.
-    pub(super) fn new(number: i32, group: Pid, orphans: Orphans) -> Option<Self> {
-        match number {
-            2.. => Some(Self::Family(Family::new(Pid::from_raw(number), group, orphans))),
-            ..-1 => number.checked_neg().map(Pid::from_raw).map(Self::Group),
-            _ => None,
+/// Sends a signal to processes of a command. SIGKILL always goes to all of them.
+///
+/// # Errors
+/// Returns an error if processes belong to another user.
+pub(super) fn send(family: &mut Family, receivers: Receivers, signal: Signal) -> io::Result<()> {
+    if signal == Signal::SIGKILL {
+        return kill_all(family);
+    }
+
+    // The search comes first, because it follows parents that the signal can end. It is not
+    // repeated: a process may start another one to clean up.
+    let members = family.receivers();
+    let own_group = family.check_command();
+    let mut result = send_to_own_group(family, signal);
+
+    for member in members.iter().filter(|member| Some(member.group) != own_group) {
+        // An error must not spare the other members.
+        if receivers == Receivers::All || family.is_in_group(member) {
+            result = result.and(send_to(member.id, signal));
         }
     }
-
-    /// Sends a signal to the processes.
-    ///
-    /// # Errors
-    /// Returns an error if processes belong to another user.
-    pub(super) fn send(&self, signal: Signal) -> io::Result<()> {
-        let family = match self {
-            Self::Group(group) => return send(group_id(*group), Some(signal)).map(drop),
-            Self::Family(family) => family,
-        };
-
-        // Other signals than SIGKILL are sent once: a process may start another one to clean up.
-        let rounds = if signal == Signal::SIGKILL { KILL_ROUNDS_MAX } else { 1 };
-        let mut signalled = BTreeSet::new();
-        let mut result = Ok(());
-        for _ in 0..rounds {
-            let new = &family.search().running - &signalled;
-            if new.is_empty() {
-                break;
-            }
-
-            // An error must not spare the other members.
-            for member in &new {
-                result = result.and(send(*member, Some(signal)).map(drop));
-            }
-            signalled.extend(new);
-        }
-        result
-    }
-
-    /// Sends a signal to the processes that are not in the process group of `znode`.
-    ///
-    /// # Errors
-    /// As [`send`](Self::send).
-    pub(super) fn send_outside_group(&self, signal: Signal) -> io::Result<()> {
-        let group = match self {
-            Self::Group(group) => *group,
-            Self::Family(family) => family.command(),
-        };
-        send(group_id(group), Some(signal)).map(drop)
-    }
-
-    /// Returns whether one of the processes may still run. Zombies do not count: in a container,
-    /// there may be no process that reaps them.
-    pub(super) fn is_running(&self) -> bool {
-        // A search can miss a process that is started meanwhile by one that then ends.
-        !(self.seems_ended() && self.seems_ended())
-    }
-
-    fn seems_ended(&self) -> bool {
-        match self {
-            // Sending fails if the processes belong to another user, but then they exist.
-            Self::Group(group) if !send(group_id(*group), None).unwrap_or(true) => true,
-            Self::Group(group) => {
-                let members = processes(&[*group]);
-                !members.is_empty() && members.iter().all(|member| member.is_zombie)
-            }
-            Self::Family(family) => {
-                let search = family.search();
-                search.is_complete && search.running.is_empty()
-            }
-        }
-    }
+    result
 }
 
-/// Returns the number by which `kill` knows a process group.
-fn group_id(group: Pid) -> Pid {
-    Pid::from_raw(-group.as_raw())
+/// Sends a signal to the command's own process group, if it has one. Unlike a search, this misses
+/// no process that is started meanwhile.
+///
+/// # Errors
+/// As [`send`].
+pub(super) fn send_to_own_group(family: &mut Family, signal: Signal) -> io::Result<()> {
+    let Some(group) = family.check_command() else { return Ok(()) };
+    send_to(Pid::from_raw(-group.as_raw()), signal)
 }
 
-/// Sends a signal. Returns `false` if there is no such process or process group.
-fn send(receiver: Pid, signal: Option<Signal>) -> io::Result<bool> {
+fn kill_all(family: &mut Family) -> io::Result<()> {
+    // Time is short, and a search is slow on a machine with many processes.
+    let mut result = send_to_own_group(family, Signal::SIGKILL);
+
+    let mut killed = BTreeSet::new();
+    for _ in 0..KILL_ROUNDS_MAX {
+        let mut members = family.receivers();
+        members.retain(|member| killed.insert(member.id));
+        if members.is_empty() {
+            break;
+        }
+
+        for member in members {
+            result = result.and(send_to(member.id, Signal::SIGKILL));
+        }
+    }
+    result
+}
+
+/// Sends a signal to a process or, if the id is negative, to a process group. It may have ended.
+fn send_to(receiver: Pid, signal: Signal) -> io::Result<()> {
     match kill(receiver, signal) {
-        Ok(()) => Ok(true),
-        Err(Errno::ESRCH) => Ok(false),
+        Ok(()) | Err(Errno::ESRCH) => Ok(()),
         Err(error) => Err(error.into()),
     }
 }
@@ -163,31 +135,4 @@ fn may_start(parent: u32, gate: RawFd) -> io::Result<bool> {
 
     // The parent may have died before the operating system was asked to watch it.
     Ok(is_open && parent_id() == parent)
-}
-
-#[cfg(all(test, target_os = "linux"))]
-mod tests {
-    use std::io::Write as _;
-    use std::process::Stdio;
-
-    use super::*;
-
-    /// During `exec`, a process of the command has an empty environment, too.
-    #[test]
-    fn command_may_still_run_while_an_environment_in_its_group_is_empty() {
-        for (environment, is_running) in [(None, true), (Some(("OTHER", "1")), false)] {
-            let mut cat = Command::new("cat");
-            cat.env_clear().envs(environment).process_group(0);
-            let mut cat = cat.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-            // The echo shows that its own `exec` is over.
-            cat.stdin.as_mut().unwrap().write_all(b"\n").unwrap();
-            cat.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
-
-            let group = Pid::from_raw(cat.id().try_into().unwrap());
-            let ended_command = i32::MAX;
-            let target = Target::new(ended_command, group, Orphans::marked(Pid::this(), 1));
-            assert_eq!(target.unwrap().is_running(), is_running);
-            cat.wait().unwrap();
-        }
-    }
 }

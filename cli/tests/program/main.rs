@@ -17,6 +17,8 @@ mod holders;
 mod interrupted;
 mod lagging;
 #[cfg(target_os = "linux")]
+mod leftovers;
+#[cfg(target_os = "linux")]
 mod lock;
 #[cfg(target_os = "linux")]
 mod lock_group;

@@ -177,17 +177,18 @@ async fn only_the_processes_of_the_command_are_killed_on_a_terminal() {
 }
 
 /// A process has an empty environment during its `exec`. This worker prolongs that state: it gets
-/// its environment back only when SIGKILL has ended the `sleep` that holds its pipe open. The
-/// environment of `cat` stays empty, so `cat` must neither be killed nor keep the lock held.
+/// its environment back only when SIGKILL has ended the `sleep` that holds its pipe open. It does
+/// not have the descriptor of `znode` either. The environment of `cat` stays empty, so `cat` must
+/// neither be killed nor keep the lock held.
 #[tokio::test]
 async fn orphan_that_is_recognised_late_is_killed_before_the_release() {
     let fixture = Fixture::start().await;
     let mutex = Mutex::new(&fixture.client().await, "/l");
     let line = r#"export WORKER='echo $$; exec > /dev/null; read _ <&3; exec env "$@" sleep 60'
-        SCRIPT='trap "" TERM; echo "script $$ $PPID."
+        SCRIPT='trap "" TERM; exec {ZNODE_LOCK_FD}>&-; echo "script $$ $PPID."
             marks="ZNODE_LOCK_PID=$ZNODE_LOCK_PID ZNODE_LOCK_TOKEN=$ZNODE_LOCK_TOKEN"
             sleep 60 | { exec 3<&0; echo "worker $(env -i sh -c "$WORKER" sh $marks &)."; }'
-        "$ZNODE" lock --grace 100ms /l -- sh -c "$SCRIPT" | env -i cat; echo end $?; read"#;
+        "$ZNODE" lock --grace 100ms /l -- bash -c "$SCRIPT" | env -i cat; echo end $?; read"#;
     let mut terminal = Terminal::start(&fixture, line);
     let [znode, _, worker] = terminal.processes().await;
 
