@@ -311,6 +311,7 @@ async fn acquire_all(
 
     for guard in &held.0 {
         guard.keep_previous_tombstone(false);
+        guard.share_write_queue(&held.0[0]);
     }
     Ok(Some(MultiGuard { guards: held }))
 }
@@ -412,7 +413,8 @@ impl MultiGuard {
         let validities = self.iter().map(|guard| guard.validity().clone()).collect();
         // `None` is less than each `Some`, so one lock without a grace period decides.
         let grace = self.iter().map(Guard::grace).min().flatten();
-        Ok(GuardedClient::of_several(validities, checks.into(), first.lock_path(), grace))
+        let queue = first.write_queue();
+        Ok(GuardedClient::of_several(validities, checks.into(), first.lock_path(), grace, queue))
     }
 
     /// Releases all locks in reverse order. The requests are sent together.

@@ -4,11 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use znode::proto::OpCode;
-use znode::{ConnectOptions, CreateMode, ErrorKind, Op, Outcome, State, Version};
-use znode_recipes::{LockErrorKind, LockOptions, LostReason, Mutex};
+use znode::{
+    Attempt, Client, ConnectOptions, CreateMode, Created, ErrorKind, HostPort, HostProvider, Op,
+    Outcome, State, Version,
+};
+use znode_recipes::{
+    GuardedClient, GuardedReply, LockErrorKind, LockOptions, LostReason, MultiLock, Mutex,
+};
 use znode_tests::support::spawn;
 
-use crate::fixture::{Fixture, LOCK, delete, disconnect, is_pending, soon, state_is};
+use crate::fixture::{Fixture, LOCK, delete, disconnect, is_pending, readmit, soon, state_is};
 
 const PERSISTENT: CreateMode = CreateMode::Persistent;
 const LONG: Duration = Duration::from_secs(60);
@@ -155,4 +160,131 @@ async fn guarded_write_with_a_grace_period_returns_server_errors() {
     assert_eq!(error.client_error().unwrap().kind(), ErrorKind::NoNode);
     assert_eq!(error.op_index(), Some(0));
     guard.release().await.unwrap();
+}
+
+/// Writes a node whose sequence number shows when the write was executed.
+fn append(writer: &GuardedClient, name: &str) -> GuardedReply<Created> {
+    writer.create(&format!("/write-{name}-"), "", CreateMode::PersistentSequential)
+}
+
+/// Returns the names that were passed to [`append`], in the order of their execution.
+async fn appended(client: &Client) -> Vec<String> {
+    let children = soon(client.get_children("/")).await.unwrap();
+    let writes = children.iter().filter_map(|name| name.strip_prefix("write-")?.split_once('-'));
+    let mut writes: Vec<_> = writes.collect();
+    writes.sort_by_key(|(_, number)| *number);
+    writes.into_iter().map(|(name, _)| name.to_owned()).collect()
+}
+
+/// No future is polled before the last write has its reply.
+#[tokio::test]
+async fn deferred_writes_keep_their_order_through_all_clients_of_a_guard() {
+    let fixture = Fixture::start().await;
+    let (client, wire) = fixture.connect_wired().await;
+    let guard = soon(Mutex::new(&client, LOCK).lock()).await.unwrap();
+    let patient = || guard.client().with_grace(LONG);
+    disconnect(&client, &wire).await;
+
+    let first = append(&patient(), "a");
+    drop(append(&patient(), "cancelled"));
+    drop(append(&guard.client(), "b"));
+    let expired = append(&patient().with_grace(Duration::ZERO), "expired");
+    let writer = patient();
+    let third = std::thread::spawn(move || [append(&writer, "c")]).join().unwrap();
+    readmit(&client, &wire).await;
+    soon(append(&guard.client(), "d")).await.unwrap();
+
+    assert_eq!(appended(&client).await, ["a", "b", "c", "d"]);
+    for write in third.into_iter().chain([first]) {
+        soon(write).await.unwrap();
+    }
+    assert_eq!(soon(expired).await.unwrap_err().kind(), LockErrorKind::Suspect);
+}
+
+#[tokio::test]
+async fn write_does_not_overtake_a_deferred_one_of_its_multi_lock() {
+    let fixture = Fixture::start().await;
+    let (client, wire) = fixture.connect_wired().await;
+    let [one, two] = ["/locks/one", "/locks/two"].map(|path| Mutex::new(&client, path));
+    let guards = soon(MultiLock::new().mutex(&one).mutex(&two).lock()).await.unwrap();
+    disconnect(&client, &wire).await;
+
+    let _unpolled = append(&guards.client().unwrap().with_grace(LONG), "a");
+    let later = append(&guards[1].client(), "b");
+    wire.admit();
+
+    soon(later).await.unwrap();
+    assert_eq!(appended(&client).await, ["a", "b"]);
+}
+
+/// Only one request can be in flight, so the others wait in the session when its connection breaks.
+#[tokio::test]
+async fn writes_that_were_not_sent_keep_their_order_in_the_next_connection() {
+    let fixture = Fixture::start().await;
+    let (client, wire) = fixture.connect_wired_with(ConnectOptions::new().in_flight_max(1)).await;
+    let guard = soon(Mutex::new(&client, LOCK).lock()).await.unwrap();
+    let writer = guard.client().with_grace(LONG);
+    wire.hold_replies();
+    let _in_flight = client.sync("/");
+    let _unpolled = ["a", "b"].map(|name| append(&writer, name));
+    wire.until(OpCode::Sync, 1).await;
+    disconnect(&client, &wire).await;
+    wire.resume();
+
+    let later = append(&guard.client(), "c");
+    wire.admit();
+
+    soon(later).await.unwrap();
+    assert_eq!(appended(&client).await, ["a", "b", "c"]);
+}
+
+/// Makes a write when the session chooses its next server. The session has then lost its
+/// connection, but has not reported that yet. In an application, only another thread can do this.
+#[derive(Debug)]
+struct WritingProvider {
+    host: HostPort,
+    writer: Arc<std::sync::Mutex<Option<GuardedClient>>>,
+}
+
+impl HostProvider for WritingProvider {
+    fn next(&mut self) -> Attempt {
+        if let Some(writer) = self.writer.lock().unwrap().take() {
+            drop(append(&writer, "b"));
+        }
+        Attempt { host: self.host.clone(), pause: Duration::ZERO }
+    }
+
+    fn confirmed(&mut self, _: &HostPort) {}
+
+    fn size(&self) -> usize {
+        1
+    }
+
+    fn update(&mut self, _: Vec<HostPort>, _: Option<&HostPort>) -> bool {
+        false
+    }
+}
+
+#[tokio::test]
+async fn unsent_write_never_follows_one_that_is_made_as_the_connection_breaks() {
+    let fixture = Fixture::start().await;
+    let later_writer = Arc::new(std::sync::Mutex::new(None));
+    let writer = Arc::clone(&later_writer);
+    let options = ConnectOptions::new().in_flight_max(1).host_provider(move |hosts, _| {
+        WritingProvider { host: hosts[0].clone(), writer: Arc::clone(&writer) }
+    });
+    let (client, wire) = fixture.connect_wired_with(options).await;
+    let guard = soon(Mutex::new(&client, LOCK).lock()).await.unwrap();
+    let writer = guard.client().with_grace(LONG);
+    wire.hold_replies();
+    let _in_flight = client.sync("/");
+    let earlier = append(&writer, "a");
+    wire.until(OpCode::Sync, 1).await;
+
+    *later_writer.lock().unwrap() = Some(writer);
+    wire.cut();
+    wire.resume();
+
+    assert_eq!(soon(earlier).await.unwrap_err().outcome(), Outcome::NotSent);
+    assert_eq!(appended(&client).await, ["b"]);
 }

@@ -198,7 +198,7 @@ async fn deadline_limits_only_the_calls_that_the_manual_names() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn deferred_write_has_no_place_and_no_deadline_until_it_is_queued() {
+async fn deferred_write_keeps_its_place_and_has_no_deadline_until_it_is_queued() {
     let (race, handles) = start().await;
     let writer = handles.guard.client().with_grace(GRACE);
     disconnect(&race.client, &race.wire).await;
@@ -209,7 +209,7 @@ async fn deferred_write_has_no_place_and_no_deadline_until_it_is_queued() {
 
     let later = soon(writer.set_data(NODE, "newer", ANY)).await.unwrap();
     let deferred = soon(deferred).await.unwrap();
-    assert!(later.mzxid < deferred.mzxid);
+    assert!(deferred.mzxid < later.mzxid);
 }
 
 #[tokio::test(start_paused = true)]
