@@ -20,6 +20,7 @@ pub use crate::framework::sweeper::{CleanupOp, OrphanNode, Ownership};
 pub use crate::framework::witness::node::{MakeParent, Witness};
 pub use crate::framework::witness::proof::{Finding, Proof, ProofStep, Proved, write};
 pub use crate::hosts::connect_string::{begins_with_scheme, parse_later_list};
+pub use crate::io::cleanups::Cleanup;
 pub use crate::io::last_step::SessionHold;
 pub use crate::io::metric::{Counted, Labels, Metric, PATHS_MAX, path_label};
 pub use crate::io::shared::add_listener;

@@ -91,6 +91,9 @@ impl Error {
             (ErrorKind::Conflict, _) if self.has_earlier_effect => {
                 Some("other clients keep changing the nodes that this transaction reads")
             }
+            (ErrorKind::Timeout, _) if self.op == "detach" => {
+                Some("the session would keep a node that the application has given up")
+            }
             // A recipe has refused the write, not a server.
             (ErrorKind::QuotaExceeded, Outcome::NotSent) => Some("not sent"),
             (ErrorKind::Overloaded, Outcome::NotSent) => {

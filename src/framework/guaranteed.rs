@@ -68,7 +68,7 @@ impl Client {
         // Queued outside the task, so that it keeps its place among the caller's requests.
         let reply = client.delete(&path, Version::ANY);
 
-        self.runtime().spawn(async move {
+        self.runtime().spawn_cleanup(async move {
             let deleted = retry_delete(&client, &path, reply).await;
             deleted.map_err(|error| Failure { client: client.weak(), path, error, is_read: false })
         })

@@ -220,7 +220,7 @@ impl Drop for PendingCreate {
 
         let client = self.node.client.for_background().without_deadline();
         let node = ProtectedNode { client, ..self.node.clone() };
-        self.node.client.runtime().spawn(node.remove(state));
+        self.node.client.runtime().spawn_cleanup(node.remove(state));
     }
 }
 

@@ -6,6 +6,7 @@
 
 mod orphan;
 mod owners;
+mod unswept;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
@@ -17,6 +18,7 @@ use futures::{StreamExt, stream};
 
 pub use self::orphan::{CleanupOp, OrphanNode};
 pub use self::owners::Ownership;
+pub(crate) use self::unswept::Unswept;
 use super::failed_deletions::{is_worth_logging, log_failed_deletion};
 use crate::client::Client;
 use crate::client::internals::ClientInternals;

@@ -198,7 +198,7 @@ impl Drop for WitnessGuard {
 
         let deletion = witness.delete(&self.client, self.is_unknown);
         let slot = self.slot.take();
-        self.client.runtime().spawn(async move {
+        self.client.runtime().spawn_cleanup(async move {
             deletion.await;
             // The slots limit the number of witnesses, so this one is free only now.
             drop(slot);

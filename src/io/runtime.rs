@@ -15,6 +15,7 @@ use tokio::task::coop::{has_budget_remaining, unconstrained};
 use tokio::time::Instant;
 
 use super::abort_on_drop::AbortOnDrop;
+use super::cleanups::{Cleanup, Cleanups};
 use super::clock::now_in;
 use super::file_reads::read_files;
 use super::own_thread::{OwnThread, Owner, RunningSession};
@@ -36,6 +37,7 @@ struct Inner {
     thread: Option<Arc<OwnThread>>,
     /// The number of [`LiveTask`]s.
     live_tasks: RwLock<usize>,
+    cleanups: Arc<Cleanups>,
 }
 
 /// A value in a task. It proves that timers work, because tokio drops all tasks of a runtime before
@@ -56,7 +58,8 @@ impl Runtime {
                 (thread.handle.clone(), Some(thread))
             }
         };
-        Ok(Self(Arc::new(Inner { handle, thread, live_tasks: RwLock::new(0) })))
+        let inner = Inner { handle, thread, live_tasks: RwLock::new(0), cleanups: Arc::default() };
+        Ok(Self(Arc::new(inner)))
     }
 
     /// Returns the time of this runtime's clock, which tests can pause.
@@ -73,12 +76,31 @@ impl Runtime {
         self.0.handle.spawn(boxed_task(task))
     }
 
-    /// Starts a task that is aborted when its handle is dropped.
+    /// Starts a task as [`spawn`](Self::spawn) does, for work that deletes nodes which the
+    /// application has given up. `detach` waits for it, so it must not wait for other clients.
+    pub fn spawn_cleanup<T: Send + 'static>(
+        &self,
+        task: impl Future<Output = T> + Send + 'static,
+    ) -> JoinHandle<T> {
+        let cleanup = self.begin_cleanup();
+        self.spawn(task.map(move |output| {
+            drop(cleanup);
+            output
+        }))
+    }
+
+    /// Begins a cleanup that has no task of its own.
+    pub fn begin_cleanup(&self) -> Cleanup {
+        self.0.cleanups.begin()
+    }
+
+    /// Starts a task that is aborted when its handle is dropped. From then on, it counts as a
+    /// cleanup, because it may own nodes.
     pub fn spawn_owned<T: Send + 'static>(
         &self,
         task: impl Future<Output = T> + Send + 'static,
     ) -> AbortOnDrop<T> {
-        AbortOnDrop::spawn(&self.0.handle, self.0.thread.as_ref(), boxed_task(task))
+        AbortOnDrop::spawn(&self.0.handle, self.0.thread.as_ref(), &self.0.cleanups, task)
     }
 
     /// Waits for a duration.
@@ -125,6 +147,10 @@ impl Runtime {
         work: F,
     ) -> impl Future<Output = Result<F::Output, Elapsed>> + use<'_, F> {
         with_timer(work, Timer::at(self, at))
+    }
+
+    pub(crate) fn cleanups(&self) -> &Cleanups {
+        &self.0.cleanups
     }
 
     /// Makes this the runtime of the calling thread, until the returned value is dropped.

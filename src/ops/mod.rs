@@ -3,6 +3,8 @@
 // The reference of `Client` lists its methods in the order of these modules.
 mod session;
 
+mod detach;
+
 mod create;
 
 mod data;

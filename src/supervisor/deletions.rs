@@ -39,7 +39,7 @@ impl Deletions {
     ) {
         // The task may run on another thread, and must not end before its entry exists.
         let mut running = self.lock();
-        let task = runtime.spawn({
+        let task = runtime.spawn_cleanup({
             let deletions = self.clone();
             let path = path.clone();
             async move {

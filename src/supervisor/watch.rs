@@ -112,7 +112,7 @@ impl SupervisedWatcher {
 
 impl Drop for SupervisedWatcher {
     fn drop(&mut self) {
-        let _ = self.supervisor.shared.commands.send(Command::Remove(self.id));
+        let _ = self.supervisor.shared.commands.send(Command::Remove(self.id, None));
     }
 }
 

@@ -122,7 +122,8 @@ impl ReadGuard {
 
         let path = Arc::clone(&self.queue.path);
         let runtime = self.guard.runtime();
-        let task = runtime.spawn(upgrade_task(self.guard, self.queue));
+        let mut task = runtime.spawn_owned(upgrade_task(self.guard, self.queue));
+        task.detach();
         // A runtime that shuts down also ends the session.
         task.await.unwrap_or_else(|_| Err(LockError::lost(&path, LostReason::Closed)))
     }
@@ -171,7 +172,8 @@ impl WriteGuard {
 
         let path = Arc::clone(&self.queue.path);
         let runtime = self.guard.runtime();
-        let task = runtime.spawn(downgrade_task(self.guard, self.queue));
+        let mut task = runtime.spawn_owned(downgrade_task(self.guard, self.queue));
+        task.detach();
         // A runtime that shuts down also ends the session.
         task.await.unwrap_or_else(|_| Err(LockError::lost(&path, LostReason::Closed)))
     }

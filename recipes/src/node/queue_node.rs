@@ -337,7 +337,7 @@ impl Drop for QueueNode {
         }
 
         if let Some(mut node) = self.node.take_for_cleanup() {
-            self.runtime().spawn(async move {
+            self.runtime().spawn_cleanup(async move {
                 let path = node.prefix.clone();
                 let session_id = node.client.session_id();
                 let removal = node.delete_or_sweep().await;

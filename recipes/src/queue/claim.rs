@@ -372,7 +372,7 @@ impl Drop for UndeliveredClaim {
             }
             node.abandon_then(None, move |_| consumer.put_back(position, delay));
         };
-        drop(self.paths.client.runtime().spawn(release));
+        drop(self.paths.client.runtime().spawn_cleanup(release));
     }
 }
 

@@ -46,7 +46,7 @@ impl<F: Future<Output: Send> + Send + 'static> Future for Uninterrupted<F> {
 impl<F: Future<Output: Send> + Send + 'static> Drop for Uninterrupted<F> {
     fn drop(&mut self) {
         if let Some(rest) = self.rest.take() {
-            self.runtime.spawn(rest);
+            self.runtime.spawn_cleanup(rest);
         }
     }
 }

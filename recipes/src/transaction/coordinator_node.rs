@@ -132,7 +132,7 @@ impl Drop for CoordinatorNode {
             }
         };
         // Dropping the handle detaches the task.
-        drop(self.client.runtime().spawn(cleanup));
+        drop(self.client.runtime().spawn_cleanup(cleanup));
     }
 }
 

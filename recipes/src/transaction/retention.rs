@@ -64,7 +64,7 @@ pub(super) fn release(client: &Client, transaction: &str, guid: &str) {
         }
     };
     // Dropping the handle detaches the task.
-    drop(runtime.spawn(retry_if_needed));
+    drop(runtime.spawn_cleanup(retry_if_needed));
 }
 
 /// Deletes the marker of a transaction if its retention has passed at `now`. Returns when the

@@ -9,6 +9,7 @@ use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::owners::is_owned;
+use super::unswept::Unswept;
 use crate::client::Client;
 use crate::client::internals::ClientInternals;
 use crate::error::{Error, ErrorKind};
@@ -40,6 +41,8 @@ pub struct OrphanNode {
     /// Whether the former owner or the sweeper has logged that the deletion was refused.
     pub(super) is_logged: bool,
     _reservation: Reservation,
+    /// Keeps `detach` from succeeding. `None` for a witness, which blocks no client.
+    unswept: Option<Arc<Unswept>>,
 }
 
 /// What tells the node apart from other nodes with its name.
@@ -86,7 +89,7 @@ impl OrphanNode {
 
     /// Describes a node that makes late writes fail, and must exist while they are possible.
     pub(crate) fn fence(client: &Client, path: &str, reservation: Reservation) -> Self {
-        Self::new(client, path, reservation, LATE_MAX, LATE_MAX)
+        Self::new(client, path, reservation, LATE_MAX, LATE_MAX).witness()
     }
 
     fn new(
@@ -107,7 +110,14 @@ impl OrphanNode {
             cleanup_op: None,
             is_logged: false,
             _reservation: reservation,
+            unswept: Some(Unswept::add(client, path, now + expected_for)),
         }
+    }
+
+    /// Notes that the node is a witness, which may stay when the session is handed over.
+    pub(crate) fn witness(mut self) -> Self {
+        self.unswept = None;
+        self
     }
 
     /// Matches all nodes whose paths begin with the path, which must contain a GUID.

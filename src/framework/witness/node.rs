@@ -165,7 +165,7 @@ impl Witness {
 
             let reservation = mem::take(&mut self.reservation);
             if is_unknown && self.mark.may_be_late(&background_client) {
-                OrphanNode::late(&background_client, &self.path, reservation).sweep();
+                OrphanNode::late(&background_client, &self.path, reservation).witness().sweep();
             } else {
                 reservation.release(&deleted);
             }

@@ -38,7 +38,7 @@ impl OwnedNode {
         let Some(deletion) = self.begin_deletion(cleanup) else { return Ok(false) };
 
         // A task completes the deletion, even if the caller drops this future or does not poll it.
-        match task_result(self.client.runtime().spawn(deletion).await) {
+        match task_result(self.client.runtime().spawn_cleanup(deletion).await) {
             Some(result) => result,
             // The client's runtime has stopped, and so has the session. So this request fails.
             None => {
@@ -67,7 +67,7 @@ impl OwnedNode {
         }
 
         if let Some(deletion) = self.begin_deletion(cleanup) {
-            self.client.runtime().spawn(async move {
+            self.client.runtime().spawn_cleanup(async move {
                 let existed = deletion.await.unwrap_or(false);
                 on_done(existed);
             });

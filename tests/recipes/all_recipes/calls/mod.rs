@@ -3,5 +3,6 @@
 
 mod auto_traits;
 mod basics;
+mod detach;
 mod order_and_deadlines;
 mod parked;
