@@ -10,6 +10,7 @@ use crate::client::session_ticket::SessionTicket;
 use crate::error::{Error, ErrorKind, with_advice};
 use crate::framework::sweeper::Unswept;
 use crate::session::Ending;
+use crate::types::state::State;
 
 const NAME: &str = "detach";
 
@@ -27,11 +28,11 @@ impl Client {
     /// Other handles still work meanwhile. Requests that were [queued](crate#order) before `detach`
     /// are completed, too.
     ///
-    /// All other ephemeral nodes of the session remain, and this client cannot delete them any
-    /// more. So keep a handle until `detach` has returned if its node must stay, and drop it before
-    /// the call otherwise. No recipe takes over a lock, a claim of an item or a part that it finds
-    /// in a resumed session, so such a node blocks all clients until the session ends. If the next
-    /// process needs no node, call [`close`](Self::close) instead.
+    /// The other ephemeral nodes of the session remain, except for idle witnesses, and this client
+    /// cannot delete them any more. So keep a handle until `detach` has returned if its node must
+    /// stay, and drop it before the call otherwise. No recipe takes over a lock, a claim of an item
+    /// or a part that it finds in a resumed session, so such a node blocks all clients until the
+    /// session ends. If the next process needs no node, call [`close`](Self::close) instead.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
@@ -142,6 +143,10 @@ impl Client {
     fn queue_detach(&self) -> Result<(), Error> {
         // First, or this program's next start could close the session under its new owner.
         self.shared().stored_ticket.withdraw().map_err(Error::detach_failed)?;
+        // Without a connection, the listeners' requests would make `detach` wait for one.
+        if self.state() == State::Connected {
+            self.shared().announce_detach();
+        }
         self.shared().submissions.detach();
         Ok(())
     }

@@ -96,6 +96,9 @@ pub struct StateChange {
 pub trait StateListener: Send + Sync {
     /// Handles a change of the state. The task of the session calls this, so it must not block.
     fn state_changed(&self);
+
+    /// Queues the last requests of a connected client that is about to be detached.
+    fn detaching(&self) {}
 }
 
 /// Displays the state that was entered.

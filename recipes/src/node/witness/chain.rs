@@ -168,6 +168,11 @@ impl<T: Call> Chain<T> {
         !self.waiting.is_empty()
     }
 
+    /// Returns whether each transaction has its result.
+    pub(super) fn is_idle(&self) -> bool {
+        self.waiting.is_empty() && self.round.sent.is_empty() && self.round.failed.is_empty()
+    }
+
     pub(super) fn push(&mut self, call: T) {
         self.waiting.push_back(Entry { call, position: 0, lacked_room: false, losses: 0 });
     }
@@ -177,7 +182,7 @@ impl<T: Call> Chain<T> {
         self.round = Round::new(self.window);
     }
 
-    /// Ends the witness, because its handle was dropped or another one needs its slot.
+    /// Ends the witness, because its handle no longer needs it, or another one needs its slot.
     pub(super) fn retire(&mut self) {
         if let Some(witness) = self.witness.take() {
             self.round.credit = 0;

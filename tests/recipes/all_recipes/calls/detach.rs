@@ -81,13 +81,14 @@ async fn detach_waits_for_the_deletions_of_each_cancelled_call() {
     assert!(left.is_empty(), "{left:#?}");
 }
 
-/// The stream has begun to claim the next item when the worker stops.
+/// The stream has begun to claim the next item when the worker stops. The queue's handle is alive,
+/// and has a witness.
 #[tokio::test]
 async fn worker_that_stops_after_an_ack_hands_over_no_claim() {
     let fixture = Fixture::start().await;
     let client = fixture.connect().await;
-    soon(Queue::new(&client, "/jobs").put_all(["a", "b"])).await.unwrap();
     let queue = Queue::new(&client, "/jobs");
+    soon(queue.put_all(["a", "b"])).await.unwrap();
     let mut deliveries = queue.deliveries();
     let first = soon(deliveries.next()).await.unwrap().unwrap();
     assert!(is_pending(&mut deliveries.next()));
