@@ -2,6 +2,7 @@
 //! begins. The mixing checker has longer ticks, and expects that only of strict guards.
 
 mod local_queue;
+mod overload;
 
 use std::sync::{Arc, Mutex as Std};
 use std::time::Duration;

@@ -22,7 +22,7 @@
 //! - for [`MultiLock`]: [`MultiGuard`].
 
 pub(crate) mod acquire;
-mod crowd;
+mod admission;
 mod exchange;
 mod give_up;
 mod ignored;

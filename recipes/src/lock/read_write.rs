@@ -90,9 +90,8 @@ use crate::support::telemetry::LockKind;
 /// # }
 /// ```
 ///
-/// If many tasks want this lock, [let them wait inside the
-/// process](znode::manual::busy_locks#read-write-locks). Otherwise one slow holder can cause a
-/// lasting outage.
+/// While the lock is [overloaded](znode::manual::busy_locks), new calls wait inside the process
+/// before they create their nodes.
 #[derive(Debug, Clone)]
 #[doc(alias = "InterProcessReadWriteLock", alias = "RwLock", alias = "RWMutex")]
 pub struct ReadWriteLock {

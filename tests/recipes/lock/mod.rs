@@ -3,7 +3,6 @@
 mod cancel;
 mod chaos;
 mod contenders;
-mod crowd;
 mod deleted_waiter;
 mod every_lock;
 mod interference;
