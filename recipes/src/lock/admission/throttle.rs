@@ -29,7 +29,7 @@ use tokio::time::Instant;
 /// The lists of a queue with up to so many nodes have about 2 kB, and overload nothing.
 const SHORT_LEN: usize = 32;
 
-/// A list is late if it takes so much longer than the fastest one.
+/// A list is late if it takes so much longer than usual.
 const DELAY_MAX: Duration = Duration::from_millis(100);
 
 /// For how long all lists must be late. After a reconnect or a pause they are late, too, but arrive
@@ -94,7 +94,8 @@ struct Limit {
 /// Detects lists that keep arriving late.
 #[derive(Debug, Default)]
 struct Delays {
-    fastest: Option<Duration>,
+    /// The latency without an overload. No recent list was faster.
+    usual: Option<Duration>,
     late_since: Option<Instant>,
 }
 
@@ -241,14 +242,22 @@ impl Limit {
 impl Delays {
     /// Records the latency of a list. Returns whether long lists have been late for [`LATE_FOR`].
     fn record(&mut self, now: Instant, latency: Duration, is_long: bool) -> bool {
-        let fastest = self.fastest.map_or(latency, |fastest| fastest.min(latency));
-        self.fastest = Some(fastest);
+        let usual = self.usual.map_or(latency, |usual| usual.min(latency));
+        self.usual = Some(usual);
 
-        if !is_long || latency <= fastest + DELAY_MAX {
+        if !is_long || latency <= usual + DELAY_MAX {
             self.late_since = None;
             return false;
         }
-        now - *self.late_since.get_or_insert(now) >= LATE_FOR
+        if now - *self.late_since.get_or_insert(now) < LATE_FOR {
+            return false;
+        }
+
+        // The cause may be a slower server, which no limit cures. So its latency becomes the norm,
+        // step by step, until a list is fast again.
+        self.usual = Some(usual + DELAY_MAX);
+        self.late_since = Some(now);
+        true
     }
 }
 
@@ -367,6 +376,17 @@ mod tests {
 
         (0..100).for_each(|_| scene.list(1, FAST, "a"));
         assert_eq!(scene.throttle.join(), Entry::Direct);
+    }
+
+    #[test]
+    fn limit_ends_although_the_server_stays_slow() {
+        let mut scene = Scene::overloaded();
+        let reader = |now| List { sent_at: now - LATE, len: 100, is_shared_grant: true };
+        for _ in 0..200 {
+            scene.now += STEP / 10;
+            scene.throttle.record_list(scene.now, reader(scene.now), || None);
+        }
+        assert_eq!(scene.window(), None);
     }
 
     #[test]
