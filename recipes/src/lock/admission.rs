@@ -10,7 +10,8 @@ mod throttle;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
 
 use futures::future::join;
 use tokio::time::Instant;
@@ -28,7 +29,11 @@ use crate::support::telemetry::{SlowAcquireWarning, log_limited};
 
 /// The throttles of a session that have calls.
 #[derive(Default)]
-struct Throttles(Mutex<BTreeMap<Key, Throttle>>);
+struct Throttles {
+    by_queue: Mutex<BTreeMap<Key, Throttle>>,
+    /// The moment from which their times count.
+    epoch: OnceLock<Instant>,
+}
 
 /// The chroot and the path of a queue.
 type Key = (Path, Arc<str>);
@@ -47,7 +52,7 @@ enum Stage {
     /// The call waits in the process, or in the queue.
     Waiting,
     /// The call has requested its node and its first list at this time, and has no reply yet.
-    Listing(Instant),
+    Listing(Duration),
     Granted,
 }
 
@@ -114,7 +119,7 @@ impl LockQueue {
         node: QueueNode,
         limits: QueueLimits,
     ) -> Result<Turn, LockError> {
-        let sent_at = self.client.runtime().now();
+        let sent_at = ticket.now();
         ticket.stage = Stage::Listing(sent_at);
         // The first poll sends the `create`. The next call in line goes on only after that, so that
         // their nodes are in order on any number of threads.
@@ -142,7 +147,7 @@ impl LockQueue {
 impl Throttles {
     /// Changes a throttle, and then wakes the call that may go on.
     fn change<T>(&self, key: &Key, change: impl FnOnce(&mut Throttle) -> T) -> T {
-        let mut by_queue = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut by_queue = self.by_queue.lock().unwrap_or_else(PoisonError::into_inner);
         let throttle = match by_queue.get_mut(key) {
             Some(throttle) => throttle,
             None => by_queue.entry(key.clone()).or_default(),
@@ -189,13 +194,13 @@ impl Ticket {
     }
 
     fn record_list<'a>(&self, list: List, find_first: impl FnOnce() -> Option<&'a str>) {
-        let now = self.client.runtime().now();
+        let now = self.now();
         self.change(|throttle| throttle.record_list(now, list, find_first));
     }
 
     /// Passes the ticket of a cancelled call to a task, until the first list of that call has
     /// arrived. That list is dropped unread. But the next reply follows it, and has its length.
-    fn outlive_call(&self, sent_at: Instant) {
+    fn outlive_call(&self, sent_at: Duration) {
         let client = self.client.for_background();
         let reply = client.exists(&self.key.1);
         let ticket = Self {
@@ -212,6 +217,12 @@ impl Ticket {
                 ticket.record_list(List { sent_at, len, is_shared_grant: false }, || None);
             }
         });
+    }
+
+    fn now(&self) -> Duration {
+        let runtime = self.client.runtime();
+        let epoch = *self.throttles.epoch.get_or_init(|| runtime.now());
+        runtime.now() - epoch
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut Throttle) -> T) -> T {

@@ -24,8 +24,6 @@ use std::mem;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use tokio::time::Instant;
-
 /// The lists of a queue with up to so many nodes have about 2 kB, and overload nothing.
 const SHORT_LEN: usize = 32;
 
@@ -45,7 +43,7 @@ const FAILURES_PER_GRANT: usize = 4;
 /// The shortest time between two misses, and between two increments of the accepted length.
 const STEP: Duration = Duration::from_secs(1);
 
-/// The calls of one session that wait for one lock.
+/// The calls of one session that wait for one lock. Points in time count from any fixed moment.
 #[derive(Debug, Default)]
 pub(super) struct Throttle {
     /// The number of calls that wait, with or without a node. Holders are not among them.
@@ -76,7 +74,7 @@ pub(super) enum Entry {
 /// The first list of a call.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct List {
-    pub(super) sent_at: Instant,
+    pub(super) sent_at: Duration,
     pub(super) len: usize,
     /// Whether it grants the lock to a reader. Then the other nodes hold the lock, too.
     pub(super) is_shared_grant: bool,
@@ -88,7 +86,7 @@ struct Limit {
     window: usize,
     /// The length of the queue up to which the window grows.
     accepted_len: usize,
-    grown_at: Instant,
+    grown_at: Duration,
 }
 
 /// Detects lists that keep arriving late.
@@ -96,7 +94,7 @@ struct Limit {
 struct Delays {
     /// The latency without an overload. No recent list was faster.
     usual: Option<Duration>,
-    late_since: Option<Instant>,
+    late_since: Option<Duration>,
 }
 
 /// Counts the steps in a row in which the first node has changed, but nearly all calls of this
@@ -104,7 +102,7 @@ struct Delays {
 #[derive(Debug, Default)]
 struct Misses {
     count: usize,
-    step_began: Option<Instant>,
+    step_began: Option<Duration>,
     /// The calls that have got the lock in the current step.
     grants: usize,
     /// The calls that have ended without it.
@@ -144,7 +142,7 @@ impl Throttle {
     /// Records the first list of a call. `find_first` returns the name of its first node.
     pub(super) fn record_list<'a>(
         &mut self,
-        now: Instant,
+        now: Duration,
         list: List,
         find_first: impl FnOnce() -> Option<&'a str>,
     ) {
@@ -210,7 +208,7 @@ impl Throttle {
 }
 
 impl Limit {
-    fn new(now: Instant) -> Self {
+    fn new(now: Duration) -> Self {
         Self { window: 1, accepted_len: SHORT_LEN, grown_at: now }
     }
 
@@ -224,7 +222,7 @@ impl Limit {
         self.accepted_len = len + len / 2;
     }
 
-    fn adjust(&mut self, now: Instant, list: List) {
+    fn adjust(&mut self, now: Duration, list: List) {
         // One node at most, because a time without lists says nothing about their cost.
         if now - self.grown_at >= STEP {
             self.accepted_len += 1;
@@ -241,7 +239,7 @@ impl Limit {
 
 impl Delays {
     /// Records the latency of a list. Returns whether long lists have been late for [`LATE_FOR`].
-    fn record(&mut self, now: Instant, latency: Duration, is_long: bool) -> bool {
+    fn record(&mut self, now: Duration, latency: Duration, is_long: bool) -> bool {
         let usual = self.usual.map_or(latency, |usual| usual.min(latency));
         self.usual = Some(usual);
 
@@ -265,7 +263,7 @@ impl Misses {
     /// Returns whether this list completes [`MISSES_MAX`] misses. Then the count begins again.
     fn record_list<'a>(
         &mut self,
-        now: Instant,
+        now: Duration,
         find_first: impl FnOnce() -> Option<&'a str>,
     ) -> bool {
         if self.step_began.is_some_and(|began| now - began < STEP) {
@@ -301,12 +299,12 @@ mod tests {
     /// A throttle with 100 calls, which has seen one fast list.
     struct Scene {
         throttle: Throttle,
-        now: Instant,
+        now: Duration,
     }
 
     impl Scene {
         fn new() -> Self {
-            let mut scene = Self { throttle: Throttle::default(), now: Instant::now() + LATE };
+            let mut scene = Self { throttle: Throttle::default(), now: LATE };
             scene.throttle.calls = 100;
             scene.list(1, FAST, "a");
             scene
