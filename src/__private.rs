@@ -21,6 +21,7 @@ pub use crate::framework::witness::node::{MakeParent, Witness};
 pub use crate::framework::witness::proof::{Finding, Proof, ProofStep, Proved, write};
 pub use crate::hosts::connect_string::{begins_with_scheme, parse_later_list};
 pub use crate::io::cleanups::Cleanup;
+pub use crate::io::holders::Holder;
 pub use crate::io::last_step::SessionHold;
 pub use crate::io::metric::{Counted, Labels, Metric, PATHS_MAX, path_label};
 pub use crate::io::shared::add_listener;
@@ -95,4 +96,12 @@ pub fn default_acl(client: &crate::Client) -> &[crate::Acl] {
 /// Returns how long `connect` waits for a session.
 pub fn connect_timeout(options: &crate::ConnectOptions) -> std::time::Duration {
     options.connect_timeout
+}
+
+/// Replaces the session timeout of a client that sets none, and is no service.
+pub fn set_default_session_timeout(
+    options: &mut crate::ConnectOptions,
+    timeout: std::time::Duration,
+) {
+    options.default_session_timeout = timeout;
 }

@@ -103,6 +103,7 @@ impl Driver {
             },
             sasl: None,
             tick: None,
+            is_prompt: false,
         };
 
         let session = Session::new(Moment::START, config);

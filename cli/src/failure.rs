@@ -45,7 +45,7 @@ Exit codes:
 
 /// What errors of the client and the recipes advise their callers to do in Rust, and what users of
 /// the command can do instead.
-const ADVICE: [(&str, &str); 12] = [
+const ADVICE: [(&str, &str); 11] = [
     (
         "Acl::creator_all needs an identity, as does any entry with the scheme `auth`",
         "an entry with the scheme `auth` needs an identity",
@@ -55,7 +55,6 @@ const ADVICE: [(&str, &str); 12] = [
     ("set ConnectOptions::tls (crate feature `tls`)", "start another shell for these servers"),
     (", see ConnectOptions::request_len_max", ""),
     ("; Client::update_hosts shows how to follow changes", ""),
-    ("; see LockOptions::strict", ""),
     (", expect it with TlsOptions::server_name", ""),
     ("certificates or keys of TlsOptions", "certificates or keys"),
     ("TlsOptions::root_certificates", "tls_roots"),
@@ -266,7 +265,6 @@ impl fmt::Display for Failure {
 #[cfg(test)]
 mod tests {
     use znode::{ConnectString, InvalidConnectString};
-    use znode_recipes::LostReason;
 
     use super::*;
 
@@ -277,7 +275,6 @@ mod tests {
             ("dns-srv://zk".parse::<ConnectString>().unwrap_err().to_string(), "SRV records"),
             (TlsFault::NotConfigured.to_string(), "start another shell"),
             (TlsFault::InvalidOptions.to_string(), "cannot load the certificates or keys"),
-            (LostReason::Overdue.to_string(), "before its deadline"),
             ("add it with TlsOptions::root_certificates".to_owned(), "add it with tls_roots"),
             ("accept it with TlsOptions::accept_common_name".to_owned(), "with tls_common_name"),
             ("set one by TlsOptions::key_store".to_owned(), "set one by tls_certificate"),

@@ -6,9 +6,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::client::Client;
+use crate::io::holders::Holder;
 use crate::io::last_step::SessionHold;
 use crate::io::task::Runtime;
-use crate::session::{Ending, report_delay};
+use crate::session::{Ending, contact_interval, report_delay, trust_period};
 use crate::types::state::{StateChange, StateListener};
 
 /// The methods of a [`Client`] that only the packages of this project use.
@@ -51,6 +52,16 @@ pub trait ClientInternals {
     /// Sets whether the client leaves a silent server early enough to extend
     /// [`session_valid_until`](Client::session_valid_until) at another one.
     fn set_urgent(&self, is_urgent: bool);
+
+    /// Keeps the session in contact with the leader, as long as the returned value exists.
+    fn keep_leader_contact(&self) -> Holder;
+
+    /// Returns until when the session outlasts a split of the network that has begun since the
+    /// leader's newest reply.
+    fn trusted_until(&self) -> Instant;
+
+    /// Returns whether a holder would have sent `count` `sync`s since the leader's newest reply.
+    fn has_missed_contacts(&self, count: u32) -> bool;
 
     /// Returns whether [`close`](Client::close) was called.
     fn is_closing(&self) -> bool;
@@ -103,6 +114,23 @@ impl ClientInternals for Client {
 
     fn set_urgent(&self, is_urgent: bool) {
         self.shared().submissions.set_urgent(is_urgent);
+    }
+
+    fn keep_leader_contact(&self) -> Holder {
+        let (holder, is_first) = self.shared().holders.add();
+        if is_first {
+            self.shared().submissions.begin_holding();
+        }
+        holder
+    }
+
+    fn trusted_until(&self) -> Instant {
+        self.shared().leader_contact() + trust_period(self.shared().tick, self.session_timeout())
+    }
+
+    fn has_missed_contacts(&self, count: u32) -> bool {
+        let interval = contact_interval(self.session_timeout());
+        self.runtime().now() >= self.shared().leader_contact() + interval * count
     }
 
     fn is_closing(&self) -> bool {

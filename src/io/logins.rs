@@ -131,6 +131,7 @@ mod tests {
             },
             sasl: Some(Sasl::new(Arc::new(mechanism.clone()), 1)),
             tick: None,
+            is_prompt: false,
         };
         let mut session = Session::<()>::new(Moment::START, config);
         let mut out = Outbox::default();

@@ -14,7 +14,7 @@
 //!
 //! | the client has waited | consequence |
 //! |---|---|
-//! | in two attempts | each further attempt gets at least as long as it has waited in all |
+//! | in two attempts of the usual length | each further attempt gets at least as long as it has waited in all |
 //! | for more than [`OVERLOAD`] | no probes and no early moves; a backoff between attempts to open a session |
 //!
 //! The number is reset once a connection has lasted for [`STABLE`]. A supervisor carries it into
@@ -96,6 +96,10 @@ pub(crate) struct Pacer {
     waited: Duration,
     /// The number of attempts that have timed out since the last connection.
     timeouts: u32,
+    /// The number of those that were not shortened for a guard.
+    full_timeouts: u32,
+    /// Whether the newest attempt was shortened for a guard.
+    is_shortened: bool,
     /// Whether a server was silent since the last connection has begun.
     has_met_silence: bool,
     /// The number of connections that were lost since a server last served a request or a ping.
@@ -138,8 +142,7 @@ pub(super) struct AttemptLimits {
     pub(super) servers: usize,
     /// Whether the servers know the session, which expires unless the client reconnects.
     pub(super) has_session: bool,
-    /// Whether the application holds a strict guard, whose deadline a frozen server must not use
-    /// up.
+    /// Whether the application holds a guard, whose time a frozen server must not use up.
     pub(super) is_urgent: bool,
     pub(super) is_tls: bool,
 }
@@ -168,6 +171,8 @@ impl Pacer {
             is_tls: false,
             waited: history.waited,
             timeouts: 0,
+            full_timeouts: 0,
+            is_shortened: false,
             has_met_silence: false,
             futile_connections: 0,
             postponed: history.postponed,
@@ -252,20 +257,23 @@ impl Pacer {
         let affordable = (limits.time_left / 2).max(session_timeout / ATTEMPT_DIVISOR);
         let mut timeout = share.min(affordable).max(ATTEMPT_MIN);
 
-        // A frozen server must not use up the deadline of a strict guard. With TLS, that needs a
+        // A frozen server must not use up the time that a guard has left. With TLS, that needs a
         // sign of such a server: after a mere restart, the short attempts would cause an overload.
-        let is_shortened = limits.is_urgent && (self.has_met_silence || !limits.is_tls);
-        if is_shortened {
+        let is_overloaded = self.waited > OVERLOAD;
+        let has_hurried_enough = is_overloaded && self.timeouts >= TIMEOUTS_BEFORE_GROWTH;
+        self.is_shortened =
+            limits.is_urgent && (self.has_met_silence || !limits.is_tls) && !has_hurried_enough;
+        if self.is_shortened {
             timeout = timeout.min(URGENT_FIRST + URGENT_STEP * self.timeouts);
         }
         let accept_by = now + timeout.min(self.dial_timeout);
 
         // To leave a busy server only puts the client at the end of another server's queue. But a
-        // session first tries two servers as usual, whatever happened before its last connection:
-        // otherwise one frozen server could use up its remaining time.
-        let is_overloaded = self.waited > OVERLOAD;
-        let should_grow = if self.timeouts >= TIMEOUTS_BEFORE_GROWTH {
-            is_overloaded || !is_shortened
+        // session first tries two servers as usual, whatever happened before its last connection,
+        // and also after shortened attempts: otherwise one silent server could use up its
+        // remaining time.
+        let should_grow = if self.full_timeouts >= TIMEOUTS_BEFORE_GROWTH {
+            !self.is_shortened
         } else {
             is_overloaded && !limits.has_session
         };
@@ -297,6 +305,7 @@ impl Pacer {
     /// does not back off, because its session would expire meanwhile.
     pub(super) fn record_timeout(&mut self, now: Moment, has_session: bool) {
         self.timeouts = self.timeouts.saturating_add(1);
+        self.full_timeouts = self.full_timeouts.saturating_add((!self.is_shortened).into());
 
         // An unfinished TCP handshake has cost the server nothing, and a plain connection little.
         let Stage::Accepted { since } = self.stage else { return };
@@ -334,6 +343,7 @@ impl Pacer {
     pub(super) fn record_connected(&mut self, now: Moment) {
         self.stage = Stage::Connected { since: now };
         self.timeouts = 0;
+        self.full_timeouts = 0;
         self.has_met_silence = false;
         self.postponed.clear();
     }
@@ -451,7 +461,7 @@ mod tests {
         assert_eq!(paced.time_out(urgent, true), 10, "with TLS, and no server has been silent");
         let mut paced = Paced::new(History::default());
         paced.pacer.postpone(&HostPort::new("zk", 1), 3);
-        assert_eq!([(); 5].map(|()| paced.time_out(urgent, true)), [2, 3, 4, 5, 14]);
+        assert_eq!([(); 7].map(|()| paced.time_out(urgent, true)), [2, 3, 4, 5, 10, 10, 34]);
     }
 
     #[test]

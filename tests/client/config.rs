@@ -67,12 +67,12 @@ fn durations_have_a_unit_or_are_seconds() {
 
 #[test]
 fn settings_win_over_the_preset_for_services() {
-    let preset =
-        |timeout| ConnectOptions::new().for_service().session_timeout(Duration::from_secs(timeout));
-    let staying = preset(30).leave_silent_server(false);
+    let preset = || ConnectOptions::new().for_service();
+    let brief = preset().session_timeout(Duration::from_secs(10));
+    let staying = preset().leave_silent_server(false);
     for (settings, expected) in [
-        (json!({ "connect": "zk" }), preset(30)),
-        (json!({ "connect": "zk", "session_timeout": 10 }), preset(10)),
+        (json!({ "connect": "zk" }), preset()),
+        (json!({ "connect": "zk", "session_timeout": 10 }), brief),
         (json!({ "connect": "zk", "leave_silent_server": false }), staying),
     ] {
         for config in [from_json(&settings), from_vars(&settings)] {

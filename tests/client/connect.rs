@@ -22,10 +22,10 @@ async fn connect_opens_a_session_with_the_requested_timeout() {
 }
 
 #[tokio::test]
-async fn the_default_session_timeout_is_ten_seconds() {
+async fn the_default_session_timeout_is_thirty_seconds() {
     let fixture = Fixture::start().await;
     let client = soon(Client::connect(&fixture.connect_string())).await.unwrap();
-    assert_eq!(client.session_timeout(), Duration::from_secs(10));
+    assert_eq!(client.session_timeout(), Duration::from_secs(30));
 }
 
 #[tokio::test]

@@ -71,8 +71,9 @@ fn waiters_of_a_lock_are_idle_and_need_few_requests_each() {
                 }
             };
             let cost = meter.measure(job).await;
+            // After so long a wait, one of them is the `sync` that a guard needs.
             assert!(
-                name == "Semaphore" || cost.requests == 5 * u64::from(count),
+                name == "Semaphore" || cost.requests == 6 * u64::from(count),
                 "{name}: {cost:?}"
             );
             cost

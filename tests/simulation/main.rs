@@ -15,6 +15,7 @@ mod kills;
 mod like_apache;
 mod locks;
 mod mixing;
+mod one_holder;
 mod optional_faults;
 mod ordinary_code;
 mod partition;

@@ -2,9 +2,10 @@
 //! writes, and release the lock.
 //!
 //! # What a guard proves
-//! A [`Guard`] in the state [`Held`](GuardState::Held) is no proof that the lock is still held: a
-//! follower that was cut off can still reply to pings after the leader has given the lock to
-//! another client. But three things are certain:
+//! After a split of the network, a [`Guard`] is lost [before the next holder can
+//! begin](znode::manual::strict_locks#what-a-default-guard-promises). Still, the state
+//! [`Held`](GuardState::Held) is no proof that the lock is held: for example, the process can be
+//! paused right after the check. But three things are certain:
 //!
 //! - A write through [`Guard::client`] takes effect while the lock is held, or not at all.
 //! - A resource that compares [fencing tokens](Guard::token) as part of each write can [reject

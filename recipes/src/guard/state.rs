@@ -28,9 +28,8 @@ use crate::support::runtime::now;
 pub enum GuardState {
     /// The client is connected, and no deletion of the lock's node was reported.
     ///
-    /// This is no proof that the lock is still held. For example, a server that is cut off from its
-    /// leader still replies for some time, even if the session has expired in the meantime. But no
-    /// other client can get the lock before the [deadline](crate::Guard::deadline), and a
+    /// This is [no proof](super#what-a-guard-proves) that the lock is still held. But no other
+    /// client can get the lock before the [deadline](crate::Guard::deadline), and a
     /// [strict](crate::LockOptions::strict) guard is lost when the deadline has passed.
     Held,
     /// The connection is down or has been silent for too long, or its server is cut off from the
@@ -48,9 +47,8 @@ pub enum GuardState {
 }
 
 /// A stream of the states of a lock; see [`Guard::states`](crate::Guard::states). The manual says
-/// [what a holder may do](znode::manual::strict_locks#what-a-guard-knows) in each state. Unless
-/// the guard is strict, [renew](crate::Guard::renew) its deadline before each unfenced step. To
-/// stop work when the lock is lost, use [`Guard::run`](crate::Guard::run).
+/// [what a holder may do](znode::manual::strict_locks#what-a-guard-knows) in each state. To stop
+/// work when the lock is lost, use [`Guard::run`](crate::Guard::run).
 #[must_use = "streams do nothing unless polled"]
 pub struct GuardStates {
     validity: Validity,

@@ -351,6 +351,19 @@ async fn participate(
             let guard = Arc::into_inner(guard).expect("the only other owner was just dropped");
             break End::Left(Some(Box::new(guard)));
         }
+
+        // The application may be in the middle of a step, and only the node keeps the next leader
+        // from beginning.
+        let validity = guard.validity();
+        if validity.has_lost_contact()
+            && let Some(until) = validity.overdue_node_stays_until()
+        {
+            tokio::select! {
+                biased;
+                _ = &mut leave_request => break End::Left(None),
+                () = queue.client.runtime().sleep_until(until) => {}
+            }
+        }
     };
 
     let outcome = match end {

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use futures::StreamExt;
 
-use super::defaults::SESSION_TIMEOUT;
 use super::{ConnectOptions, Hosts};
 use crate::client::Client;
 use crate::client::internals::ClientInternals;
@@ -254,7 +253,7 @@ impl ConnectOptions {
         let resumed_id = self.resume.as_ref().map_or(SessionId::NONE, SessionTicket::session_id);
         let is_secure = ensemble.hosts().iter().any(|host| host.scheme() == Scheme::Tls);
         let scheme = if is_secure { Scheme::Tls } else { Scheme::Tcp };
-        let session_timeout = self.session_timeout.unwrap_or(SESSION_TIMEOUT);
+        let session_timeout = self.requested_timeout();
 
         let mut shared = Shared::new(connector, scheme, resumed_id, session_timeout, !seed);
         shared.inherited_scheme = self.inherited_scheme;
@@ -280,6 +279,8 @@ impl ConnectOptions {
             limits: self.limits,
             sasl: self.sasl.clone().map(|mechanism| Sasl::new(mechanism, seed.rotate_left(32))),
             tick: self.tick,
+            // A service has liveness probes instead, and connections with TLS cost too much.
+            is_prompt: self.session_timeout.is_none() && !self.is_service && !is_secure,
         };
         let tap = self.tap.as_ref().map(|tap| FrameDecoder::new(Arc::clone(&tap.0)));
         let jitter = ReconnectJitter::new(self.reconnect_jitter, seed.rotate_left(16));

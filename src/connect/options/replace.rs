@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use futures::StreamExt;
 
-use super::defaults::SESSION_TIMEOUT;
 use super::{ConnectOptions, Hosts};
 use crate::client::Client;
 use crate::client::internals::ClientInternals;
@@ -73,7 +72,7 @@ impl ConnectOptions {
             return;
         }
 
-        let usual_timeout = self.session_timeout.unwrap_or(SESSION_TIMEOUT);
+        let usual_timeout = self.requested_timeout();
         let timeout = usual_timeout.min(PREDECESSOR_TIMEOUT);
         let options = self.closing_options(successor).session_timeout(timeout);
         let ensemble = ensemble.clone();

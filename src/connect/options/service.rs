@@ -1,22 +1,15 @@
 //! The options for a service: the preset, and what it consists of.
 
-use std::time::Duration;
 use std::{env, fs, process};
 
 use super::ConnectOptions;
 use crate::client::Client;
 use crate::connect::hooks::HOOKS;
 
-/// The session timeout of a service. With Apache's sample configuration, the servers need more than
-/// 10 s to replace a silent leader, and the session has to outlast that.
-const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
-
 impl ConnectOptions {
     /// Adds what a long-running service needs. Options that the application or its configuration
     /// sets, before or after this call, keep their values.
     ///
-    /// - The [session timeout](Self::session_timeout) is 30 seconds, so that sessions and locks
-    ///   outlast a frozen leader. After a crash, other clients wait this long for the locks.
     /// - The client [leaves a silent server](Self::leave_silent_server), unless the connect string
     ///   names a `tls://` server.
     /// - The nodes of locks and elections contain `HOST:PID`, unless the application gives them
@@ -35,13 +28,12 @@ impl ConnectOptions {
     /// # }
     /// ```
     pub fn for_service(mut self) -> Self {
-        self.session_timeout.get_or_insert(SESSION_TIMEOUT);
         self.is_service = true;
         self
     }
 
-    /// Sets whether the client leaves a frozen server after about two seconds. By default, it waits
-    /// for two thirds of the session timeout.
+    /// Sets whether the client leaves a frozen server after about two seconds. Otherwise it waits
+    /// [longer](Self::session_timeout).
     ///
     /// If a request, a ping or an attempt to connect has had no reply for a second, the client
     /// sends a liveness probe (`srvr`) to its server on a second connection. A server that is only

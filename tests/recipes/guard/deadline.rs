@@ -89,17 +89,41 @@ async fn a_read_does_not_extend_the_deadline_of_a_guard() {
 /// The deadline counts from when the request was sent, because the reply may have been delayed.
 #[tokio::test(start_paused = true)]
 async fn a_delayed_reply_does_not_extend_the_deadline_of_a_guard() {
+    // A default guard's client would move after a longer delay, and then has a later handshake.
+    for (options, delay) in [(LockOptions::new().fenced(), T / 4), (LockOptions::new(), T / 6)] {
+        let server = TestingServer::start().await.unwrap();
+        let (client, wire) = connect(&server).await;
+        let guard = lock(&client, options).await;
+        pass(T / 4).await;
+        wire.hold_replies();
+        let asked = now();
+        let renewed = spawn(async move { guard.renew().await.unwrap() });
+        pass(delay).await;
+        wire.resume();
+        let renewed = renewed.await.unwrap();
+        assert_eq!(wire.attempts(), 1);
+        assert!(renewed <= asked + REACH, "{:?} too late", renewed - asked - REACH);
+    }
+}
+
+/// The handshake reaches the leader, so the deadline may count from when that was sent.
+#[tokio::test(start_paused = true)]
+async fn deadline_counts_from_the_handshake_after_a_holder_has_left_a_silent_server() {
     let server = TestingServer::start().await.unwrap();
     let (client, wire) = connect(&server).await;
     let guard = lock(&client, LockOptions::new()).await;
     pass(T / 4).await;
     wire.hold_replies();
-    let asked = now();
     let renewed = spawn(async move { guard.renew().await.unwrap() });
-    pass(T / 4).await;
+    let mut states = client.states();
+    while states.recv().await.unwrap().state != State::Suspect {}
+    let left_at = now();
+    pass(T / 30).await;
     wire.resume();
+
     let renewed = renewed.await.unwrap();
-    assert!(renewed <= asked + REACH, "{:?} too late", renewed - asked - REACH);
+    assert_eq!(wire.attempts(), 2);
+    assert!(renewed <= left_at + T / 100 + REACH, "{:?}", renewed - left_at);
 }
 
 #[tokio::test(start_paused = true)]

@@ -3,7 +3,7 @@
 use futures::StreamExt;
 use tokio::runtime::Builder;
 use znode::State;
-use znode_recipes::{GuardState, LockError, LockErrorKind, LostReason, Mutex};
+use znode_recipes::{GuardState, LockError, LockErrorKind, LockOptions, LostReason, Mutex};
 use znode_tests::support::spawn;
 
 use crate::fixture::{
@@ -33,10 +33,11 @@ async fn expired_session_releases_its_lock() {
 }
 
 #[tokio::test]
-async fn guard_is_lost_if_no_server_replies_within_the_session_timeout() {
+async fn fenced_guard_is_lost_if_no_server_replies_within_the_session_timeout() {
     let fixture = Fixture::ignoring_stalls().await;
     let (client, wire) = fixture.connect_short().await;
-    let guard = soon(Mutex::new(&client, LOCK).lock()).await.unwrap();
+    let mutex = Mutex::new(&client, LOCK).with_options(LockOptions::new().fenced());
+    let guard = soon(mutex.lock()).await.unwrap();
     wire.stall();
     assert_eq!(soon(guard.lost()).await, LostReason::SessionExpired);
     wire.resume();

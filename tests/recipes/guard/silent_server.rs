@@ -150,13 +150,13 @@ async fn holder_of_a_strict_guard_keeps_a_slow_connection() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn session_without_a_strict_guard_waits_for_a_silent_server() {
+async fn session_with_only_a_fenced_guard_waits_for_a_silent_server() {
     let server = TestingServer::start().await.unwrap();
     let (client, wire) = connect_wired(&server, ConnectOptions::new()).await;
     let strict = lock(&client, LockOptions::new().strict()).await;
     pass(10 * SECOND).await;
     strict.release().await.unwrap();
-    let _plain = lock(&client, LockOptions::new()).await;
+    let _fenced = lock(&client, LockOptions::new().fenced()).await;
     let sent = wire.requests();
     wire.stall();
     let read = client.exists("/");

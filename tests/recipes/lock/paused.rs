@@ -92,9 +92,9 @@ async fn a_guard_reports_its_loss_before_the_next_contender_gets_the_lock() {
     let known = spawn(async move { (lost.await, now()) });
     let guard = patiently(next).await.unwrap().unwrap();
     let granted = now();
-    assert_eq!(holder.state(), GuardState::Lost(LostReason::SessionExpired));
+    assert_eq!(holder.state(), GuardState::Lost(LostReason::Overdue));
     let (reason, known) = patiently(known).await.unwrap();
-    assert_eq!(reason, LostReason::SessionExpired);
+    assert_eq!(reason, LostReason::Overdue);
     assert!(known <= granted, "{:?} too late", known - granted);
     assert!(guard.token() > holder.token());
 }

@@ -13,8 +13,8 @@ use futures::future::BoxFuture;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
-use znode::__private::Random;
 use znode::__private::task::boxed_task;
+use znode::__private::{Random, set_default_session_timeout};
 use znode::{Client, ConnectOptions, HostPort, Zxid};
 
 use super::eras::EraConnector;
@@ -192,7 +192,7 @@ impl World {
     ///     supervisor.close().await.unwrap();
     /// });
     /// ```
-    pub fn linked(&self, options: ConnectOptions) -> ConnectOptions {
+    pub fn linked(&self, mut options: ConnectOptions) -> ConnectOptions {
         let number = self.lock().links.len();
         // Each client has two streams. Stream 0 is for the faults, and stream 1 for the test.
         let first_stream = 2 + 2 * number as u64;
@@ -209,6 +209,7 @@ impl World {
         if let Some(explorer) = self.explorer() {
             self.choose_server(&link);
             explorer.client_added(&link);
+            set_default_session_timeout(&mut options, super::exploration::SESSION_TIMEOUT);
         }
         self.change(|state| state.links.push(Arc::clone(&link)));
 

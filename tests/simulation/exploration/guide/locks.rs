@@ -187,9 +187,11 @@ async fn jobs_are_not_mixed(world: World, options: LockOptions) -> Checked {
 }
 
 #[test]
-fn plain_lock_for_a_device_without_fencing_is_found() {
-    let plain = async |world| jobs_are_not_mixed(world, LockOptions::new()).await;
-    finds_by(only_extras(), "the pages are mixed", "+cut-off-server", plain);
+fn fenced_lock_for_a_device_without_fencing_is_found() {
+    let fenced = async |world| jobs_are_not_mixed(world, LockOptions::new().fenced()).await;
+    finds_by(only_extras(), "the pages are mixed", "+cut-off-server", fenced);
+
+    passes(async |world| jobs_are_not_mixed(world, LockOptions::new()).await);
 
     let strict = async |world| jobs_are_not_mixed(world, LockOptions::new().strict()).await;
     passes(strict);

@@ -5,9 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use znode::__private::proto::multi::{MultiOp, MultiRequest};
+use znode::__private::proto::requests::PathRequest;
 use znode::__private::proto::{
     ConnectResponse, Decoder, OpCode, ReplyHeader, RequestHeader, WatcherEvent, Xid,
 };
+use znode::__private::session::CONTACT_PATH;
 
 use super::explorer::{Explorer, Place, Request};
 use super::fault_kind::FaultKind;
@@ -155,6 +157,10 @@ impl Tap {
             self.set_test_requests(self.test_requests + 1);
         }
 
+        if xid.is_some() && is_heartbeat_of_holder(frame) {
+            return self.ping();
+        }
+
         let request = read_request(xid, frame)?;
         // A request that only manages a session is not listed in a report, and shows no contender.
         if request.request_kind != RequestKind::Session {
@@ -234,6 +240,16 @@ impl Drop for Tap {
         // The requests of a closed connection get no reply any more.
         self.set_test_requests(0);
     }
+}
+
+/// Returns whether a request is the `sync` that the holder of a lock sends in place of a ping.
+fn is_heartbeat_of_holder(frame: &[u8]) -> bool {
+    let mut body = Decoder::new(frame);
+    let is_sync = |header: RequestHeader| OpCode::try_from(header.op) == Ok(OpCode::Sync);
+    body.read().is_ok_and(is_sync)
+        && body
+            .read()
+            .is_ok_and(|request: PathRequest<'_>| request.path.as_deref() == Some(CONTACT_PATH))
 }
 
 /// Reads a frame of a client. The handshake has no xid.

@@ -1,0 +1,422 @@
+//! With default options and Apache's timing, a holder stops before the next one begins, and keeps
+//! its lock while the servers replace their leader.
+
+use std::convert::Infallible;
+use std::future::pending;
+use std::ops::ControlFlow;
+use std::sync::{Arc, Mutex as Cell};
+use std::time::{Duration, SystemTime};
+
+use tokio::time::sleep;
+use znode::{Client, ConnectOptions, Parents, Version};
+use znode_recipes::{
+    ColdStandby, Guard, HotStandby, LeaderLatch, LeaderSelector, LockOptions, LostReason,
+    MultiLock, Mutex, Partitioner, PeriodicJob, ReadWriteLock, Semaphore, ShareState,
+};
+use znode_testing::{Fault, Simulation, TestingServer, World};
+use znode_tests::support::{Wire, size};
+
+use crate::SECOND;
+
+const STEP: Duration = Duration::from_millis(250);
+const OUTAGE: Duration = Duration::from_secs(20);
+
+/// The ways in which a holder is told that it holds.
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Way {
+    Run,
+    Lost,
+    State,
+    States,
+    Writer,
+    Permit,
+    MultiLock,
+    IsLeader,
+    Epoch,
+    Selector,
+    HotStandby,
+    ColdStandby,
+    Job,
+    PartRun,
+    PartRecalled,
+    Share,
+}
+
+const WAYS: [Way; 16] = [
+    Way::Run,
+    Way::Lost,
+    Way::State,
+    Way::States,
+    Way::Writer,
+    Way::Permit,
+    Way::MultiLock,
+    Way::IsLeader,
+    Way::Epoch,
+    Way::Selector,
+    Way::HotStandby,
+    Way::ColdStandby,
+    Way::Job,
+    Way::PartRun,
+    Way::PartRecalled,
+    Way::Share,
+];
+
+/// With whom a split leaves the holder.
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Split {
+    MinorityFollower,
+    OldLeader,
+    Nobody,
+}
+
+/// The beginning of the first step of an instance, and the end of its last one.
+#[derive(Clone)]
+struct Steps(World, Arc<Cell<Option<(Duration, Duration)>>>);
+
+impl Steps {
+    fn new(world: &World) -> Self {
+        Self(world.clone(), Arc::default())
+    }
+
+    async fn step(&self) {
+        let now = self.0.elapsed();
+        self.1.lock().unwrap().get_or_insert((now, now)).1 = now + STEP;
+        sleep(STEP).await; // virtual: the clock is paused
+    }
+
+    async fn forever<T>(self) -> T {
+        loop {
+            self.step().await;
+        }
+    }
+
+    async fn until(self, end: impl Future) {
+        tokio::select! {
+            biased;
+            _ = end => {}
+            () = self.forever() => {}
+        }
+    }
+
+    fn span(&self) -> Option<(Duration, Duration)> {
+        *self.1.lock().unwrap()
+    }
+}
+
+/// Works for as long as it is told that it holds. Returns `None` after an error.
+async fn instance(way: Way, id: &str, client: Client, steps: Steps) -> Option<()> {
+    let path = format!("/{way:?}");
+    let mutex = Mutex::new(&client, &path);
+    let lead = |_| steps.clone().forever::<ControlFlow<()>>();
+    match way {
+        Way::Run => mutex.lock().await.ok()?.run(steps.forever::<()>()).await.ok()?,
+        Way::Lost => steps.until(mutex.lock().await.ok()?.lost()).await,
+        Way::State => {
+            let guard = mutex.lock().await.ok()?;
+            while !guard.state().is_lost() {
+                steps.step().await;
+            }
+        }
+        Way::States => {
+            let guard = mutex.lock().await.ok()?;
+            let mut states = guard.states();
+            steps.until(async { while states.recv().await.is_some() {} }).await;
+        }
+        Way::Writer => {
+            let guard = ReadWriteLock::new(&client, path).write().await.ok()?;
+            steps.until(guard.lost()).await;
+        }
+        Way::Permit => {
+            let permit = Semaphore::new(&client, path, 1).acquire().await.ok()?;
+            steps.until(permit.lost()).await;
+        }
+        Way::MultiLock => {
+            let guards = MultiLock::new().mutex(&mutex).lock().await.ok()?;
+            guards.run(steps.forever::<()>()).await.ok()?;
+        }
+        Way::IsLeader | Way::Epoch => {
+            let candidacy = LeaderLatch::new(&client, path).join();
+            loop {
+                let leads = match way {
+                    Way::IsLeader => candidacy.is_leader(),
+                    _ => candidacy.epoch().is_some(),
+                };
+                if leads {
+                    steps.step().await;
+                } else {
+                    sleep(STEP).await; // virtual: the clock is paused
+                }
+            }
+        }
+        Way::Selector => LeaderSelector::new(&client, path).run(lead).await.ok()?,
+        Way::HotStandby => {
+            let lead = |_| steps.clone().forever::<ControlFlow<()>>();
+            HotStandby::new(&client, path).run(lead).await.ok()?;
+        }
+        Way::ColdStandby => {
+            client.ensure_path(&format!("{path}/job"), Parents::Persistent).await.ok()?;
+            let lead = |_| steps.clone().forever::<ControlFlow<()>>();
+            ColdStandby::new(&client, path).run(lead).await.ok()?;
+        }
+        Way::Job => {
+            let job =
+                PeriodicJob::new(&client, path, |time: SystemTime| time + SECOND, 3600 * SECOND);
+            let work = |_, _| steps.clone().forever::<Result<(), Infallible>>();
+            job.run_until(pending(), work).await.ok()?;
+        }
+        Way::PartRun | Way::PartRecalled | Way::Share => {
+            let mut share = Partitioner::new(&client, path, ["only"]).ok()?.join(id).await.ok()?;
+            let part = share.recv().await?.ok()?;
+            match way {
+                Way::PartRun => part.run(steps.forever::<()>()).await.ok()??,
+                Way::PartRecalled => steps.until(part.recalled()).await,
+                _ => {
+                    let mut states = share.states();
+                    let is_held = |state: ShareState| !state.held.is_empty();
+                    steps.until(async { while states.recv().await.is_some_and(is_held) {} }).await;
+                }
+            }
+        }
+    }
+    Some(())
+}
+
+fn like_apache(seed: u64) -> Simulation {
+    Simulation::new(seed).like_apache().without_sockets()
+}
+
+/// Returns a client that knows only one server.
+async fn client_at(world: &World, server: u64) -> Client {
+    let hosts = world.cluster().connect_string();
+    let host = hosts.split(',').nth(usize::try_from(server).unwrap() - 1).unwrap();
+    world.linked(ConnectOptions::new()).connect(host).await.unwrap()
+}
+
+/// Returns a client that knows all servers, and begins at this one.
+async fn client_beginning_at(world: &World, server: u64) -> Client {
+    for _ in 0..100 {
+        let client = world.connect().await.unwrap();
+        // The first byte of a session's id is the number of its server.
+        if client.session_id().0.cast_unsigned() >> 56 == server {
+            return client;
+        }
+    }
+    panic!("no session begins at server {server}");
+}
+
+async fn holders_stop_first(world: World, split: Split) {
+    let leader = world.cluster().leader().await;
+    let own = if split == Split::OldLeader { leader } else { leader % 3 + 1 };
+    let third = (leader + 1) % 3 + 1;
+
+    let mut pairs = Vec::new();
+    for way in WAYS {
+        let holder = client_at(&world, own).await;
+        let rival = client_at(&world, third).await;
+        let [first, second] = [(); 2].map(|()| Steps::new(&world));
+        world.spawn(instance(way, "a", holder, first.clone()));
+        while first.span().is_none() {
+            sleep(STEP).await; // virtual: the clock is paused
+        }
+        world.spawn(instance(way, "b", rival, second.clone()));
+        pairs.push((way, first, second));
+    }
+    world.random_pause(12 * SECOND).await;
+    for (way, _, second) in &pairs {
+        assert_eq!(second.span(), None, "{way:?} has changed hands without a fault");
+    }
+
+    if split == Split::Nobody {
+        for holder in (0..2 * WAYS.len()).step_by(2) {
+            world.apply(Fault::StallLink(holder)).await;
+        }
+    } else {
+        let others: Vec<u64> = (1..=3).filter(|server| *server != own).collect();
+        world.cluster().partition(&[own], &others);
+    }
+    sleep(70 * SECOND).await; // virtual: the clock is paused
+
+    for (way, first, second) in &pairs {
+        let (_, end) = first.span().unwrap();
+        let (begin, _) = second.span().unwrap_or_else(|| panic!("{way:?} has no next holder"));
+        assert!(end <= begin, "{split:?}: two holders of {way:?} work for {:?}", end - begin);
+    }
+}
+
+#[test]
+fn holder_stops_before_the_next_one_begins_in_each_split() {
+    for split in [Split::MinorityFollower, Split::OldLeader, Split::Nobody] {
+        for seed in 1..=size(1, 10) {
+            like_apache(seed).run(|world| holders_stop_first(world, split));
+        }
+    }
+}
+
+async fn locks_are_kept(world: World, fault: fn(u64) -> Fault) {
+    let mut holders = Vec::new();
+    for (server, is_busy) in (1..=3).flat_map(|server| [(server, false), (server, true)]) {
+        let client = client_beginning_at(&world, server).await;
+        let guard = Mutex::new(&client, format!("/lock-{}", holders.len())).lock().await.unwrap();
+        let work = world.spawn(guard.run(async move {
+            loop {
+                if is_busy {
+                    _ = client.set_data("/", "", Version::ANY).await;
+                }
+                sleep(SECOND / 2).await; // virtual: the clock is paused
+            }
+        }));
+        holders.push((guard, work));
+        world.random_pause(SECOND).await;
+    }
+    world.random_pause(12 * SECOND).await;
+
+    world.apply(fault(world.cluster().leader().await)).await;
+    sleep(60 * SECOND).await; // virtual: the clock is paused
+    for (guard, work) in holders {
+        assert!(!work.is_finished(), "{guard:?}");
+        work.abort();
+        guard.release().await.unwrap();
+    }
+}
+
+#[test]
+fn idle_and_busy_holders_keep_their_locks_through_a_killed_and_a_frozen_leader() {
+    for fault in [Fault::Kill, Fault::Pause] {
+        for seed in 1..=size(3, 50) {
+            like_apache(seed).run(|world| locks_are_kept(world, fault));
+        }
+    }
+}
+
+/// Keeps the first client from the servers for longer than a default guard trusts its session, but
+/// not for so long that the session expires.
+async fn outage_that_the_session_survives(world: &World) {
+    // A new session is certain to live for a whole timeout, so its guards are, too.
+    sleep(30 * SECOND).await; // virtual: the clock is paused
+    world.apply(Fault::RefuseLink(0)).await;
+    sleep(OUTAGE).await; // virtual: the clock is paused
+    world.apply(Fault::MendLink(0)).await;
+}
+
+/// Returns a guard of the first client, and a task of the second one that waits for its lock.
+async fn holder_and_waiter(
+    world: &World,
+    options: LockOptions,
+) -> (Guard, tokio::task::JoinHandle<Duration>) {
+    let holder = Mutex::new(&world.connect().await.unwrap(), "/lock").with_options(options);
+    let guard = holder.lock().await.unwrap();
+    let waiter = Mutex::new(&world.connect().await.unwrap(), "/lock");
+    let clock = world.clone();
+    let granted_at = tokio::spawn(async move {
+        waiter.lock().await.unwrap().release().await.unwrap();
+        clock.elapsed()
+    });
+    (guard, granted_at)
+}
+
+#[test]
+fn node_of_an_overdue_guard_stays_until_its_holder_is_told() {
+    like_apache(1).run(|world| async move {
+        let (guard, waiter) = holder_and_waiter(&world, LockOptions::new()).await;
+        assert!(guard.state().is_held());
+        outage_that_the_session_survives(&world).await;
+        sleep(60 * SECOND).await; // virtual: the clock is paused
+        assert!(!waiter.is_finished(), "the holder is in the middle of a step");
+
+        // The holder keeps its guard, which must not block the lock.
+        assert_eq!(guard.lost().await, LostReason::Overdue);
+        let told_at = world.elapsed();
+        assert!(waiter.await.unwrap() < told_at + SECOND);
+    });
+}
+
+#[test]
+fn fenced_guard_and_one_that_only_writes_last_as_long_as_their_session() {
+    for is_fenced in [true, false] {
+        like_apache(1).run(|world| async move {
+            let options = if is_fenced { LockOptions::new().fenced() } else { LockOptions::new() };
+            let (guard, _waiter) = holder_and_waiter(&world, options).await;
+            if is_fenced {
+                assert!(guard.state().is_held());
+            }
+            outage_that_the_session_survives(&world).await;
+            sleep(5 * SECOND).await; // virtual: the clock is paused
+            guard.client().set_data("/", "", Version::ANY).await.unwrap();
+            guard.release().await.unwrap();
+        });
+    }
+}
+
+#[test]
+fn overdue_candidate_leaves_its_last_step_time_before_the_next_one_leads() {
+    like_apache(1).run(|world| async move {
+        let first = LeaderLatch::new(&world.connect().await.unwrap(), "/leader").join();
+        first.until_leader().await.unwrap();
+        let second = LeaderLatch::new(&world.connect().await.unwrap(), "/leader").join();
+
+        outage_that_the_session_survives(&world).await;
+        let step_began_at = world.elapsed() - OUTAGE;
+        assert_eq!(first.epoch(), None);
+        second.until_leader().await.unwrap();
+        let time_for_step = world.elapsed() - step_began_at;
+        assert!((25 * SECOND..30 * SECOND).contains(&time_for_step), "{time_for_step:?}");
+    });
+}
+
+#[test]
+fn guard_is_not_overdue_at_once_after_a_long_wait_for_its_lock() {
+    like_apache(1).run(|world| async move {
+        let holder = Mutex::new(&world.connect().await.unwrap(), "/lock").lock().await.unwrap();
+        let mut waiting = Box::pin(Mutex::new(&world.connect().await.unwrap(), "/lock").lock());
+        assert!(tokio::time::timeout(120 * SECOND, &mut waiting).await.is_err());
+        holder.release().await.unwrap();
+
+        let guard = waiting.await.unwrap();
+        guard.run(sleep(60 * SECOND)).await.unwrap(); // virtual: the clock is paused
+    });
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_session_with_a_guard_asks_the_leader_and_many_guards_share_its_requests() {
+    let server = TestingServer::start().await.unwrap();
+    let wire = Wire::over(server.connector());
+    let options = ConnectOptions::new().connector(wire.clone());
+    let client = options.connect(&server.connect_string()).await.unwrap();
+    // Returns the numbers of pings and of other requests.
+    let sent_in_a_minute = async || {
+        sleep(3 * SECOND).await; // virtual: the clock is paused
+        let pings_before = client.stats().pings;
+        let before = wire.requests();
+        sleep(60 * SECOND).await; // virtual: the clock is paused
+        (client.stats().pings - pings_before, wire.requests() - before)
+    };
+    assert_eq!(sent_in_a_minute().await, (6, 0));
+
+    let lock = |number: u64| Mutex::new(&client, format!("/locks/{number}")).lock();
+    let guard = lock(0).await.unwrap();
+    assert_eq!(sent_in_a_minute().await, (0, 30));
+
+    let guards = futures::future::try_join_all((1..size(100, 10_000)).map(lock)).await.unwrap();
+    assert_eq!(sent_in_a_minute().await, (0, 30));
+
+    drop((guard, guards));
+    assert_eq!(sent_in_a_minute().await, (6, 0));
+}
+
+#[test]
+fn frozen_follower_pauses_the_writes_of_a_default_client_for_less_than_seven_seconds() {
+    for (idle, pause_max) in [(Duration::ZERO, 6_660), (4 * SECOND, 3_500), (9 * SECOND, 3_500)] {
+        like_apache(1).run(|world| async move {
+            let follower = world.cluster().leader().await % 3 + 1;
+            let client = client_beginning_at(&world, follower).await;
+            client.set_data("/", "", Version::ANY).await.unwrap();
+            sleep(idle).await; // virtual: the clock is paused
+
+            world.apply(Fault::Pause(follower)).await;
+            let began_at = world.elapsed();
+            client.retry_idempotent(|| client.set_data("/", "", Version::ANY)).await.unwrap();
+            let pause = (world.elapsed() - began_at).as_millis();
+            assert!((3_000..pause_max).contains(&pause), "{pause} ms after {idle:?}");
+        });
+    }
+}
