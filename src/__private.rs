@@ -98,10 +98,7 @@ pub fn connect_timeout(options: &crate::ConnectOptions) -> std::time::Duration {
     options.connect_timeout
 }
 
-/// Replaces the session timeout of a client that sets none, and is no service.
-pub fn set_default_session_timeout(
-    options: &mut crate::ConnectOptions,
-    timeout: std::time::Duration,
-) {
-    options.default_session_timeout = timeout;
+/// Gives a client the timing of an exploration, with which the faults of short programs show.
+pub fn set_explored(options: &mut crate::ConnectOptions) {
+    options.is_explored = true;
 }

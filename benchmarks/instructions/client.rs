@@ -103,7 +103,7 @@ impl Driver {
             },
             sasl: None,
             tick: None,
-            is_prompt: false,
+            haste: znode::__private::session::Haste::ForGuards,
         };
 
         let session = Session::new(Moment::START, config);

@@ -131,7 +131,7 @@ mod tests {
             },
             sasl: Some(Sasl::new(Arc::new(mechanism.clone()), 1)),
             tick: None,
-            is_prompt: false,
+            haste: crate::session::Haste::ForGuards,
         };
         let mut session = Session::<()>::new(Moment::START, config);
         let mut out = Outbox::default();

@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex as Cell};
 use std::time::{Duration, SystemTime};
 
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use znode::{Client, ConnectOptions, Parents, Version};
 use znode_recipes::{
     ColdStandby, Guard, HotStandby, LeaderLatch, LeaderSelector, LockOptions, LostReason,
@@ -28,6 +28,7 @@ enum Way {
     Lost,
     State,
     States,
+    Reenter,
     Writer,
     Permit,
     MultiLock,
@@ -42,11 +43,12 @@ enum Way {
     Share,
 }
 
-const WAYS: [Way; 16] = [
+const WAYS: [Way; 17] = [
     Way::Run,
     Way::Lost,
     Way::State,
     Way::States,
+    Way::Reenter,
     Way::Writer,
     Way::Permit,
     Way::MultiLock,
@@ -121,6 +123,12 @@ async fn instance(way: Way, id: &str, client: Client, steps: Steps) -> Option<()
             let guard = mutex.lock().await.ok()?;
             let mut states = guard.states();
             steps.until(async { while states.recv().await.is_some() {} }).await;
+        }
+        Way::Reenter => {
+            let guard = mutex.lock().await.ok()?.into_reentrant();
+            while guard.reenter().is_ok() {
+                steps.step().await;
+            }
         }
         Way::Writer => {
             let guard = ReadWriteLock::new(&client, path).write().await.ok()?;
@@ -292,7 +300,7 @@ fn idle_and_busy_holders_keep_their_locks_through_a_killed_and_a_frozen_leader()
 /// not for so long that the session expires.
 async fn outage_that_the_session_survives(world: &World) {
     // A new session is certain to live for a whole timeout, so its guards are, too.
-    sleep(30 * SECOND).await; // virtual: the clock is paused
+    sleep(31 * SECOND).await; // virtual: the clock is paused
     world.apply(Fault::RefuseLink(0)).await;
     sleep(OUTAGE).await; // virtual: the clock is paused
     world.apply(Fault::MendLink(0)).await;
@@ -320,6 +328,7 @@ fn node_of_an_overdue_guard_stays_until_its_holder_is_told() {
         let (guard, waiter) = holder_and_waiter(&world, LockOptions::new()).await;
         assert!(guard.state().is_held());
         outage_that_the_session_survives(&world).await;
+        assert!(format!("{guard:?}").contains("Overdue"));
         sleep(60 * SECOND).await; // virtual: the clock is paused
         assert!(!waiter.is_finished(), "the holder is in the middle of a step");
 
@@ -364,11 +373,92 @@ fn overdue_candidate_leaves_its_last_step_time_before_the_next_one_leads() {
 }
 
 #[test]
+fn node_of_an_overdue_candidate_stays_until_the_application_asks() {
+    like_apache(1).run(|world| async move {
+        let first = LeaderLatch::new(&world.connect().await.unwrap(), "/leader").join();
+        first.until_leader().await.unwrap();
+        let second = LeaderLatch::new(&world.connect().await.unwrap(), "/leader").join();
+
+        outage_that_the_session_survives(&world).await;
+        assert!(timeout(60 * SECOND, second.until_leader()).await.is_err());
+        assert!(!first.is_leader());
+        timeout(SECOND, second.until_leader()).await.unwrap().unwrap();
+    });
+}
+
+#[test]
+fn overdue_term_leaves_a_spawned_step_time_before_the_next_one_begins() {
+    like_apache(1).run(|world| async move {
+        let first = LeaderSelector::new(&world.connect().await.unwrap(), "/leader");
+        world.spawn(first.run(|_| pending::<ControlFlow<()>>()));
+        sleep(SECOND / 2).await; // virtual: the clock is paused
+        let second = LeaderSelector::new(&world.connect().await.unwrap(), "/leader");
+        let second = world.spawn(second.run(|_| async { ControlFlow::Break(()) }));
+
+        outage_that_the_session_survives(&world).await;
+        let step_began_at = world.elapsed() - OUTAGE;
+        second.await.unwrap().unwrap();
+        let time_for_step = world.elapsed() - step_began_at;
+        assert!((25 * SECOND..30 * SECOND).contains(&time_for_step), "{time_for_step:?}");
+    });
+}
+
+#[test]
+fn holder_of_several_overdue_guards_can_ask_again_while_it_keeps_them() {
+    for way in [Way::Permit, Way::Lost, Way::Run, Way::Writer] {
+        like_apache(1).run(|world| async move {
+            let client = world.connect().await.unwrap();
+            let semaphore = Semaphore::new(&client, "/permits", 3);
+            let [a, b] = ["/a", "/b"].map(|path| Mutex::new(&client, path));
+            let both = MultiLock::new().mutex(&a).mutex(&b);
+            let permits = semaphore.acquire_many(3).await.unwrap();
+            let guards = both.lock().await.unwrap();
+            assert!(guards.iter().all(|guard| guard.state().is_held()));
+
+            let learn_of_loss = async {
+                match way {
+                    Way::Permit => _ = permits.lost().await,
+                    Way::Lost => _ = guards.lost().await,
+                    Way::Run => _ = guards.run(pending::<()>()).await,
+                    _ => {
+                        sleep(60 * SECOND).await; // virtual: the clock is paused
+                        let writer = guards.client().unwrap();
+                        writer.set_data("/", "", Version::ANY).await.unwrap_err();
+                    }
+                }
+            };
+            tokio::join!(outage_that_the_session_survives(&world), learn_of_loss);
+
+            if way == Way::Permit {
+                drop(semaphore.acquire_within(3, 20 * SECOND).await.unwrap());
+            } else {
+                drop(both.lock_within(20 * SECOND).await.unwrap());
+            }
+        });
+    }
+}
+
+#[test]
+fn overdue_part_is_recalled_and_yielded_again_once_it_is_dropped() {
+    like_apache(1).run(|world| async move {
+        let parts = Partitioner::new(&world.connect().await.unwrap(), "/parts", ["only"]).unwrap();
+        let mut share = parts.join("a").await.unwrap();
+        let part = share.recv().await.unwrap().unwrap();
+        let token = part.token();
+
+        outage_that_the_session_survives(&world).await;
+        assert!(part.is_recalled());
+        drop(part);
+        assert!(share.recv().await.unwrap().unwrap().token() > token);
+    });
+}
+
+#[test]
 fn guard_is_not_overdue_at_once_after_a_long_wait_for_its_lock() {
     like_apache(1).run(|world| async move {
         let holder = Mutex::new(&world.connect().await.unwrap(), "/lock").lock().await.unwrap();
         let mut waiting = Box::pin(Mutex::new(&world.connect().await.unwrap(), "/lock").lock());
-        assert!(tokio::time::timeout(120 * SECOND, &mut waiting).await.is_err());
+        assert!(timeout(120 * SECOND, &mut waiting).await.is_err());
         holder.release().await.unwrap();
 
         let guard = waiting.await.unwrap();

@@ -184,7 +184,7 @@ impl Ticket {
 
     /// Waits until a lock is lost, or the grace period is over.
     async fn until_given_up(&self) -> Failure {
-        if let Some(reason) = self.validities.iter().find_map(Validity::lost_by_now) {
+        if let Some(reason) = Validity::first_loss(&*self.validities) {
             return Failure::Lost(reason);
         }
 
@@ -197,7 +197,9 @@ impl Ticket {
         let lost = select_all(self.validities.iter().map(Validity::lost));
         tokio::select! {
             biased;
-            (reason, ..) = lost => Failure::Lost(reason),
+            (reason, ..) = lost => {
+                Failure::Lost(Validity::first_loss(&*self.validities).unwrap_or(reason))
+            }
             () = grace_over => Failure::GraceOver,
         }
     }

@@ -39,7 +39,8 @@ pub(crate) mod validity;
 
 pub use guarded_client::{GuardedClient, GuardedReply};
 pub use handle::Guard;
-pub(crate) use handle::GuardParams;
+pub(crate) use handle::{GuardParams, any_lost};
+pub(crate) use lost::LossCell;
 pub use lost::{Lost, LostReason};
 pub(crate) use monitor::REVOKE;
 pub use monitor::Revoked;

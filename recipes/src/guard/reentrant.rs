@@ -3,6 +3,8 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
+use super::state::GuardState;
+
 use crate::error::LockError;
 use crate::guard::Guard;
 
@@ -39,9 +41,9 @@ impl ReentrantGuard {
     /// # Errors
     /// `LockLost` if the lock is no longer held.
     pub fn reenter(&self) -> Result<Self, LockError> {
-        match self.0.lost_by_now() {
-            Some(reason) => Err(LockError::lost(self.0.lock_path(), reason)),
-            None => Ok(Self(Arc::clone(&self.0))),
+        match self.0.state() {
+            GuardState::Lost(reason) => Err(LockError::lost(self.0.lock_path(), reason)),
+            _ => Ok(Self(Arc::clone(&self.0))),
         }
     }
 

@@ -102,6 +102,11 @@ impl GuardStates {
         let states = validity.client().states();
         Self { validity: validity.clone(), lost, states, last: None }
     }
+
+    /// Returns this stream for a task of the library, which is not the holder.
+    pub(crate) fn untold(self) -> Self {
+        Self { lost: self.validity.loss_cell().lost_untold(), ..self }
+    }
 }
 
 impl Stream for GuardStates {

@@ -13,6 +13,8 @@ use znode::Zxid;
 use super::election::Election;
 use super::events::{LeaderEvent, LeaderEvents};
 use crate::error::LockError;
+use crate::guard::LossCell;
+use crate::guard::validity::Validity;
 use crate::guard::{Guard, GuardState, GuardedClient, LostReason};
 use crate::lock::acquire::{Attempts, LockQueue, Turn};
 use crate::lock::wait::{Wait, granted};
@@ -83,6 +85,8 @@ struct Shared {
 #[derive(Default)]
 struct State {
     leading: Option<Leading>,
+    /// The loss of the previous leadership, of which the application learns when it asks.
+    deposed: Option<Arc<LossCell>>,
     /// Takes the place of the guard while the servers still keep its session: after the end of the
     /// runtime, or for a strict leader after a refused identity.
     session_hold: Option<SessionHold>,
@@ -110,8 +114,16 @@ impl Leading {
 impl State {
     /// Returns the guard of the leadership, unless that is certainly lost.
     fn guard(&self) -> Option<&Guard> {
+        self.tell_loss();
         let guard = &*self.leading.as_ref()?.guard;
         guard.lost_by_now().is_none().then_some(guard)
+    }
+
+    /// Records that the application learns of the loss of the previous leadership.
+    fn tell_loss(&self) {
+        if let Some(loss) = &self.deposed {
+            loss.tell();
+        }
     }
 }
 
@@ -154,6 +166,7 @@ impl Shared {
     fn events(&self) -> LeaderEvents {
         let (sender, events) = event_queue(Keep::Newest, LeaderEvent::Lagged);
         let mut state = self.lock();
+        state.tell_loss();
         if let Some(leading) = &state.leading {
             sender.send(LeaderEvent::Elected { epoch: leading.guard.token() });
             if let Some(event) = &leading.last_event {
@@ -190,8 +203,7 @@ impl Candidacy {
     /// [fencing](znode::manual::locks#a-holder-can-lose-its-lock).
     #[doc(alias = "hasLeadership")]
     pub fn is_leader(&self) -> bool {
-        let state = self.shared.lock();
-        state.leading.as_ref().is_some_and(Leading::is_held)
+        self.shared.lock().guard().is_some_and(|guard| guard.validity().state().is_held())
     }
 
     /// Returns the epoch: the fencing token of the current leadership. Returns `None` if the
@@ -352,17 +364,10 @@ async fn participate(
             break End::Left(Some(Box::new(guard)));
         }
 
-        // The application may be in the middle of a step, and only the node keeps the next leader
-        // from beginning.
-        let validity = guard.validity();
-        if validity.has_lost_contact()
-            && let Some(until) = validity.overdue_node_stays_until()
-        {
-            tokio::select! {
-                biased;
-                _ = &mut leave_request => break End::Left(None),
-                () = queue.client.runtime().sleep_until(until) => {}
-            }
+        tokio::select! {
+            biased;
+            _ = &mut leave_request => break End::Left(None),
+            () = Box::pin(outlast_last_step(guard.validity())) => {}
         }
     };
 
@@ -495,7 +500,7 @@ async fn lead(
     leave_request: &mut oneshot::Receiver<CloseMode>,
 ) -> Option<CloseMode> {
     let epoch = guard.token();
-    let mut guard_states = guard.states();
+    let mut guard_states = guard.states().untold();
     let leading = Leading { guard: Arc::clone(guard), last_event: None };
     shared.change(Some(&LeaderEvent::Elected { epoch }), |state| state.leading = Some(leading));
 
@@ -517,6 +522,10 @@ async fn lead(
                 shared.change(Some(&LeaderEvent::Deposed { epoch, reason }), |state| {
                     state.session_hold = hold_session_after_loss(guard, reason);
                     state.leading = None;
+                    state.deposed = Some(Arc::clone(guard.validity().loss_cell()));
+                    if !state.listeners.is_empty() {
+                        state.tell_loss();
+                    }
                 });
                 return None;
             }
@@ -529,6 +538,24 @@ async fn lead(
                 leading.last_event = if was_suspect { Some(event.clone()) } else { None };
             }
         });
+    }
+}
+
+/// Waits until the node of a lost leadership may be deleted. If the guard has given up early, only
+/// its node keeps the next leader from beginning, and the application may be in the middle of a step.
+async fn outlast_last_step(validity: &Validity) {
+    let Some(until) = validity.last_step_ends() else { return };
+    let client = validity.client();
+
+    let step_ended = async {
+        client.runtime().sleep_until(until).await;
+        validity.loss_cell().until_told().await;
+    };
+    tokio::select! {
+        biased;
+        () = step_ended => {}
+        // The stream ends with the session.
+        () = client.states().for_each(|_| async {}) => {}
     }
 }
 

@@ -15,6 +15,8 @@ use super::mutex::Mutex;
 use super::read_write::ReadWriteLock;
 use super::wait::{Wait, acquire_in_sessions, acquire_within, granted};
 use crate::error::{LockError, LockErrorKind};
+use crate::guard::any_lost;
+use crate::guard::validity::Validity;
 use crate::guard::{Guard, GuardedClient, LostReason};
 use crate::node::Mode;
 use crate::support::per_session::PerSession;
@@ -348,11 +350,7 @@ impl MultiGuard {
     /// # Cancel safety
     /// The future can be dropped, and the method called again.
     pub async fn lost(&self) -> LostReason {
-        if self.is_empty() {
-            return std::future::pending().await;
-        }
-        let (reason, ..) = select_all(self.iter().map(Guard::lost)).await;
-        reason
+        any_lost(self.iter().collect::<Vec<_>>().into_iter()).await
     }
 
     /// Runs `work` while all locks are held, and drops the work as soon as one of the locks is
@@ -374,10 +372,12 @@ impl MultiGuard {
         let lost = select_all(self.iter().map(|guard| guard.run(std::future::pending::<()>())));
         match select(lost, pin!(work)).await {
             Either::Left(((ended, ..), _)) => {
+                Validity::first_loss(self.iter().map(Guard::validity));
                 Err(ended.expect_err("only a lost lock ends this wait"))
             }
             Either::Right((output, _)) => {
                 // The last step of the work may have blocked for a long time.
+                Validity::first_loss(self.iter().map(Guard::validity));
                 for guard in self.iter() {
                     if let Some(reason) = guard.lost_by_now()
                         && !guard.validity().loss_cell().is_voluntary()

@@ -285,7 +285,9 @@ impl Partitioner {
         let name = format!("{}-{id}", client.guid().replace('-', ""));
         let node = child(&party, &name)?;
 
-        let options = self.options.clone().layout(Layout::Kazoo).data(id);
+        let mut options = self.options.clone().layout(Layout::Kazoo).data(id);
+        // An overdue part is recalled, and like any recalled part it stays until it is dropped.
+        options.keeps_overdue_node = !options.strict;
         let locks = LockQueue::new(
             client,
             znode::path::join(&self.path, "locks"),

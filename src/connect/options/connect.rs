@@ -279,8 +279,7 @@ impl ConnectOptions {
             limits: self.limits,
             sasl: self.sasl.clone().map(|mechanism| Sasl::new(mechanism, seed.rotate_left(32))),
             tick: self.tick,
-            // A service has liveness probes instead, and connections with TLS cost too much.
-            is_prompt: self.session_timeout.is_none() && !self.is_service && !is_secure,
+            haste: self.haste(is_secure),
         };
         let tap = self.tap.as_ref().map(|tap| FrameDecoder::new(Arc::clone(&tap.0)));
         let jitter = ReconnectJitter::new(self.reconnect_jitter, seed.rotate_left(16));

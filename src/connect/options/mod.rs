@@ -74,8 +74,8 @@ use crate::types::secret::Secret;
 pub struct ConnectOptions {
     /// `None` in this field and the next means that the preset may choose.
     session_timeout: Option<Duration>,
-    /// The timeout if `session_timeout` is not set, and the client is no service.
-    pub(crate) default_session_timeout: Duration,
+    /// Whether the client takes part in an exploration of faults.
+    pub(crate) is_explored: bool,
     leave_silent_server: Option<bool>,
     /// Whether the preset for services applies.
     is_service: bool,

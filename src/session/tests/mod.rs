@@ -68,7 +68,7 @@ fn config() -> Config {
         limits: LIMITS,
         sasl: None,
         tick: Some(Duration::from_secs(2)),
-        is_prompt: false,
+        haste: Haste::ForGuards,
     }
 }
 

@@ -37,8 +37,10 @@ fn rival_between_two_pipelined_requests_is_found() {
 }
 
 /// Returns `Some(false)` if no order was placed. It takes a timeout for that.
-async fn order_in_time(servers: String, is_fixed: bool) -> Option<bool> {
+async fn order_in_time(servers: String, is_fixed: bool, is_locked: bool) -> Option<bool> {
     let client = Client::connect(&servers).await.ok()?;
+    let _guard =
+        if is_locked { Some(Mutex::new(&client, "/lock").lock().await.ok()?) } else { None };
     match timeout(4 * SECOND, client.create("/order", "", Persistent)).await {
         Ok(created) => created.ok().map(|_| true),
         Err(_) => (!is_fixed).then_some(false),
@@ -47,14 +49,21 @@ async fn order_in_time(servers: String, is_fixed: bool) -> Option<bool> {
 
 #[test]
 fn timeout_that_is_taken_for_a_refusal_is_found() {
-    finds("placed anyway", "`create /order` of client 1 reached its", async |world, is_fixed| {
-        let client = set_up(&world, &[]).await?;
-        let is_placed = world.program(|at| order_in_time(at, is_fixed)).await.flatten();
-        world.after_faults().await;
-        let order = client.exists("/order").await?;
-        assert!(is_placed != Some(false) || order.is_none(), "placed anyway");
-        Ok(())
-    });
+    for is_locked in [false, true] {
+        finds(
+            "placed anyway",
+            "`create /order` of client 1 reached its",
+            async |world, is_fixed| {
+                let client = set_up(&world, &[]).await?;
+                let is_placed =
+                    world.program(|at| order_in_time(at, is_fixed, is_locked)).await.flatten();
+                world.after_faults().await;
+                let order = client.exists("/order").await?;
+                assert!(is_placed != Some(false) || order.is_none(), "placed anyway");
+                Ok(())
+            },
+        );
+    }
 }
 
 #[test]

@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 use znode::__private::task::boxed_task;
-use znode::__private::{Random, set_default_session_timeout};
+use znode::__private::{Random, set_explored};
 use znode::{Client, ConnectOptions, HostPort, Zxid};
 
 use super::eras::EraConnector;
@@ -209,7 +209,7 @@ impl World {
         if let Some(explorer) = self.explorer() {
             self.choose_server(&link);
             explorer.client_added(&link);
-            set_default_session_timeout(&mut options, super::exploration::SESSION_TIMEOUT);
+            set_explored(&mut options);
         }
         self.change(|state| state.links.push(Arc::clone(&link)));
 

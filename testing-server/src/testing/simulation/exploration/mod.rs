@@ -53,7 +53,6 @@ use std::error::Error;
 use std::fmt::Display;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::time::Duration;
 
 use futures::FutureExt;
 
@@ -66,10 +65,6 @@ pub(super) use report::FailedRun;
 use run_name::RunName;
 use stages::Exploration;
 pub(super) use tap::{Passed, Tap};
-
-/// The session timeout of a client that sets none. With the usual one, a short program would end
-/// before its session can expire, and each expiry would use up the timeouts of a test.
-pub(super) const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 
 use super::{Failure, Simulation, Test, World};
 
