@@ -11,6 +11,7 @@
 //! | `like_apache` | the test setting of that name, beside Apache's servers |
 //! | `mixed`, `rolling` | ensembles of both kinds, and a change from one kind to the other |
 //! | `stopped` | a leader that is stopped and resumed |
+//! | `one_holder` | default locks on Apache's servers, in splits of the network and when the leader fails |
 //! | `outage` | an outage of all servers that lasts longer than a session |
 //! | `late_write` | a write that waits in a stopped server while its session moves |
 //! | `lost_disk` | servers that lose their disks |
@@ -33,6 +34,7 @@ mod late_write;
 mod like_apache;
 mod lost_disk;
 mod mixed;
+mod one_holder;
 mod outage;
 mod reconfig;
 mod rolling;
