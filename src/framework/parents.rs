@@ -185,7 +185,7 @@ impl Client {
                     self.create_missing(path, CreateMode::Persistent, &acl, on_container).await
                 }
                 Parents::Container => {
-                    with_container_mode(&self, |mode| {
+                    with_container_mode(self, |mode| {
                         self.create_missing(path, mode, &acl, on_container)
                     })
                     .await

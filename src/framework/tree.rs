@@ -187,7 +187,7 @@ impl Client {
 
         // Otherwise new sequential nodes would overtake the imported ones, or collide with them.
         for (parent, highest) in highest_numbers {
-            let advanced = advance_sequence(&self, &path::join(path, parent), highest).await;
+            let advanced = advance_sequence(self, &path::join(path, parent), highest).await;
             advanced.map_err(|error| error.unknown_if(true))?;
         }
         if let Some(path) = too_high_path {

@@ -27,10 +27,12 @@ use super::task::boxed_task;
 pub struct AbortOnDrop<T> {
     handle: JoinHandle<Output<T>>,
     /// The future of a task on a client's own thread.
-    slot: Option<(Arc<Slot<Output<T>>>, Arc<OwnThread>)>,
+    slot: Option<OnThread<T>>,
     remains: Weak<Remains>,
     is_detached: bool,
 }
+
+type OnThread<T> = (Arc<Slot<Output<T>>>, Arc<OwnThread>);
 
 /// The result of a task, and what has to be dropped after it.
 type Output<T> = (T, Arc<Remains>);

@@ -11,7 +11,8 @@ use tokio::time::{sleep, timeout};
 use znode::{Client, ConnectOptions, Parents, Version};
 use znode_recipes::{
     ColdStandby, Guard, HotStandby, LeaderLatch, LeaderSelector, LockOptions, LostReason,
-    MultiLock, Mutex, Partitioner, PeriodicJob, ReadWriteLock, Semaphore, ShareState,
+    MultiLock, Mutex, Partitioner, PeriodicJob, ReadWriteLock, ReentrantGuard, Semaphore,
+    ShareState,
 };
 use znode_testing::{Fault, Simulation, TestingServer, World};
 use znode_tests::support::{Wire, size};
@@ -125,7 +126,7 @@ async fn instance(way: Way, id: &str, client: Client, steps: Steps) -> Option<()
             steps.until(async { while states.recv().await.is_some() {} }).await;
         }
         Way::Reenter => {
-            let guard = mutex.lock().await.ok()?.into_reentrant();
+            let guard = ReentrantGuard::from(mutex.lock().await.ok()?);
             while guard.reenter().is_ok() {
                 steps.step().await;
             }

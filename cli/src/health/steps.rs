@@ -43,7 +43,7 @@ pub(crate) async fn examine(
 ) -> Vec<Report> {
     let hosts = ensemble.hosts();
     let statuses = hosts.iter().map(async |host| {
-        Status::parse(&timeout(step_timeout, server_status(&options, host)).await.ok()?.ok()?)
+        Status::parse(&timeout(step_timeout, server_status(options, host)).await.ok()?.ok()?)
     });
     let mut statuses = pin!(maybe_done(join_all(statuses)));
     let _ = timeout(STATUS_HEAD_START, &mut statuses).await;

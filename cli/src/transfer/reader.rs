@@ -105,7 +105,7 @@ impl<'a> Reader<'a> {
         has_numbers: bool,
     ) -> Result<Option<NodeRecord>, Failure> {
         let client = self.client;
-        let data = client.retry_idempotent(|| get_nullable_data(&client, path));
+        let data = client.retry_idempotent(|| get_nullable_data(client, path));
         let acl = self.with_acls.then(|| client.retry_idempotent(|| client.get_acl(path)));
         let (data, acl) = join(data, OptionFuture::from(acl)).await;
         let data = if_exists(data)?;

@@ -291,7 +291,7 @@ impl<'a> Restore<'a> {
         let Some(counter) = &node.counter else { return Ok(()) };
         let mut refusal = None;
         if let Some(target) = counter.target().filter(|_| !node.is_unreadable) {
-            match advance_sequence(&self.job.client, &node.path, target).await {
+            match advance_sequence(self.job.client, &node.path, target).await {
                 Err(error) if error.outcome() == Outcome::Rejected => {
                     refusal = Some(error.kind().to_string());
                 }

@@ -145,7 +145,7 @@ impl<'a> Survey<'a> {
         // Data of another length is not read, because it may be far larger than the batch.
         let has_other_len = usize::try_from(stat.data_length) != Ok(wanted.bytes().len());
         if !has_other_len {
-            let read = client.retry_idempotent(|| get_nullable_data(&client, &path)).await;
+            let read = client.retry_idempotent(|| get_nullable_data(client, &path)).await;
             if is_denied(&read) {
                 return Ok(State::Unreadable);
             }

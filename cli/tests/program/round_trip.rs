@@ -108,7 +108,7 @@ async fn read(client: &Client) -> Vec<(String, Option<Bytes>, Vec<Acl>)> {
     let mut walk = client.walk("/t");
     while let Some(node) = walk.recv().await {
         let path = node.unwrap().path;
-        let (data, acl) = (get_nullable_data(&client, &path), client.get_acl(&path));
+        let (data, acl) = (get_nullable_data(client, &path), client.get_acl(&path));
         nodes.push((path, data.await.unwrap().0, acl.await.unwrap().0));
     }
     nodes

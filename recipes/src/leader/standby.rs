@@ -331,7 +331,7 @@ impl HotStandby {
         let parent = znode::path::join(&self.path, INSTANCES);
         let created = client
             .retry_idempotent(|| {
-                with_container_mode(&client, |mode| client.create(&parent, "", mode))
+                with_container_mode(client, |mode| client.create(&parent, "", mode))
             })
             .await;
         match created {

@@ -129,7 +129,7 @@ fn list_version(parent: Option<Stat>) -> (Zxid, i32) {
 }
 
 fn put_count(queue: Option<&Stat>) -> Puts {
-    queue.map(|stat| (stat.czxid, sequence_counter(&stat))).unwrap_or_default()
+    queue.map(|stat| (stat.czxid, sequence_counter(stat))).unwrap_or_default()
 }
 
 /// Lists the claims and delays. Sends no request unless `is_needed` is set and this kind of queue

@@ -90,7 +90,7 @@ impl Wait {
 async fn watch_until_room(paths: &QueuePaths, capacity: usize) -> Result<(), RecipeError> {
     let client = &paths.client;
     loop {
-        let listed = client.retry_idempotent(|| child_names_watched(&client, &paths.path)).await;
+        let listed = client.retry_idempotent(|| child_names_watched(client, &paths.path)).await;
         let (items, _, watcher) = match listed {
             Err(error) if error.kind() == ErrorKind::NoNode => return Ok(()),
             listed => listed.map_err(|error| paths.failed(error))?,

@@ -155,7 +155,7 @@ impl Coordinator {
         loop {
             // As a container, the node is deleted by the server when it is empty, even if all
             // clients that should have deleted it have failed.
-            let result = with_container_mode(&client, |mode| {
+            let result = with_container_mode(client, |mode| {
                 let ops = self.create_ops(path, record, mode, coordinator);
                 async move { send_multi(client, &ops).await }
             })

@@ -252,6 +252,7 @@ async fn detach_waits_for_the_node_that_a_cancelled_strict_leader_keeps() {
         _ = leading => unreachable!("the work never ends"),
         term = begun.recv() => term.unwrap(),
     };
+    #[expect(clippy::disallowed_methods, reason = "the clock is paused")]
     let began_at = Instant::now();
 
     client.detach().await.unwrap();
