@@ -57,7 +57,7 @@ fn replicas(clock: fn(SystemTime) -> SystemTime) -> [Replica; 3] {
 impl Ledger {
     fn new(world: &World) -> Self {
         // The first call starts the recording.
-        take_writes(&world);
+        take_writes(world);
         let began = wall_clock() - world.elapsed();
         Self { world: world.clone(), began, finished: Arc::default(), attempts: Arc::default() }
     }

@@ -152,7 +152,7 @@ fn assert_recovery(kind: Kind, processes: usize, ending: Ending) {
                 Ending::Never => (Duration::MAX, Duration::MAX),
             };
             let call = timeout(cancelled_after, kind.call(client, number, limit));
-            let (granted, began) = (Arc::clone(&granted), tokio::time::Instant::now());
+            let (granted, began) = (Arc::clone(&granted), crate::now());
             tokio::spawn(async move {
                 let is_granted = matches!(call.await, Ok(Some(_)));
                 if is_granted && (35..40).contains(&second) && began.elapsed() < 2 * SECOND {

@@ -71,7 +71,7 @@ pub(super) async fn run(runs: Runs, number: usize) -> u64 {
         let run = runs.current();
         if !run.swarm.ignores_restores {
             // This connector reaches no server after a restore, as if the process had been stopped.
-            options = options.connector(connector_for_era(&world, number));
+            options = options.connector(connector_for_era(world, number));
         }
         let Ok(connected) = Supervisor::connect(options, &servers).await else {
             sleep(SECOND / 10).await; // virtual: the clock is paused
