@@ -76,7 +76,7 @@ pub(crate) enum Fault {
 /// The options with which the clients meet a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Setup {
-    /// The default session timeout of znode.
+    /// The default options, but a session timeout of 10 s.
     Default,
     /// znode's preset for services. The other client gets its session timeout.
     Service,

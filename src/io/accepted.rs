@@ -1,5 +1,5 @@
-//! Signals that a server has accepted a connection, before the TLS handshake. So the client can tell
-//! a dead network from an overloaded server.
+//! Signals that a server has accepted a connection, before the TLS handshake. So the client can
+//! tell a dead network from an overloaded server.
 //!
 //! [`Connector`] has no argument for the signal. It is offered for the duration of the call, so it
 //! also reaches a TLS connector that the application has wrapped in its own.

@@ -253,8 +253,8 @@ impl Fixture {
     }
 }
 
-/// Returns a text as the `>` of Windows PowerShell saves it: in UTF-16LE with a byte order mark, and
-/// with CR LF.
+/// Returns a text as the `>` of Windows PowerShell saves it: in UTF-16LE with a byte order mark,
+/// and with CR LF.
 pub(crate) fn saved_by_powershell(text: &str) -> Vec<u8> {
     let text = format!("\u{feff}{}", text.replace('\n', "\r\n"));
     text.encode_utf16().flat_map(u16::to_le_bytes).collect()

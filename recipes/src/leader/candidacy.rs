@@ -542,7 +542,8 @@ async fn lead(
 }
 
 /// Waits until the node of a lost leadership may be deleted. If the guard has given up early, only
-/// its node keeps the next leader from beginning, and the application may be in the middle of a step.
+/// its node keeps the next leader from beginning, and the application may be in the middle of a
+/// step.
 async fn outlast_last_step(validity: &Validity) {
     let Some(until) = validity.last_step_ends() else { return };
     let client = validity.client();

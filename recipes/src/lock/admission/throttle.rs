@@ -11,8 +11,8 @@
 //! - it keeps changing hands, while nearly all calls of this session give up.
 //!
 //! New calls then wait in a line inside the process, and only a window of them has nodes. Each
-//! first list widens the window if the queue is short enough, and narrows it otherwise. All sessions
-//! see the same queue, so together they keep it short, however many they are.
+//! first list widens the window if the queue is short enough, and narrows it otherwise. All
+//! sessions see the same queue, so together they keep it short, however many they are.
 //!
 //! Clients without a throttle can keep the queue long by themselves, and would then get all grants.
 //! So the accepted length grows slowly, and at once if the calls still give up in a queue that is
@@ -124,7 +124,8 @@ impl Throttle {
         Entry::InLine(self.last_number)
     }
 
-    /// Returns whether a call in the line may create its node. It stays there until [`Self::admit`].
+    /// Returns whether a call in the line may create its node. It stays there until
+    /// [`Self::admit`].
     pub(super) fn poll(&mut self, number: u64, waker: &Waker) -> Poll<()> {
         if self.next_to_admit() == Some(number) {
             return Poll::Ready(());

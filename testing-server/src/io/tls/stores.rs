@@ -1,5 +1,5 @@
-//! Finds a server's certificates and private keys, and reads them with `znode::__private::tls_store`, which
-//! supports all formats of Java's key stores.
+//! Finds a server's certificates and private keys, and reads them with
+//! `znode::__private::tls_store`, which supports all formats of Java's key stores.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

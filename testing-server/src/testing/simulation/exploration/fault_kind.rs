@@ -88,7 +88,8 @@ impl FaultKind {
     /// The faults of a second fault.
     pub(super) const OF_RECOVERY: &[Self] = &[Self::LostRequest, Self::LostReply, Self::Crash];
 
-    /// Returns whether the fault belongs to the stage of extra faults. That stage has its own sample.
+    /// Returns whether the fault belongs to the stage of extra faults. That stage has its own
+    /// sample.
     pub(super) fn is_extra(self) -> bool {
         matches!(self, Self::LostPing | Self::ExpiryAtPing | Self::LateReply | Self::SlowCommit)
     }
