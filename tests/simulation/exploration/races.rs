@@ -4,9 +4,9 @@ use tokio::time::{sleep, timeout};
 use znode::CreateMode::Persistent;
 use znode::{Client, Error, ErrorKind, Version};
 use znode_recipes::{LockOptions, Mutex};
-use znode_testing::Simulation;
+use znode_testing::{Simulation, World};
 
-use super::{SECOND, finds, only_delays, set_up};
+use super::{Checked, SECOND, finds, finds_in, only_delays, set_up};
 
 /// Creates a folder and a node in it, in one batch. It does not expect that the folder is reaped.
 async fn store(servers: String, is_fixed: bool) -> Result<(), Error> {
@@ -47,23 +47,26 @@ async fn order_in_time(servers: String, is_fixed: bool, is_locked: bool) -> Opti
     }
 }
 
+async fn order_is_as_reported(world: World, is_fixed: bool, is_locked: bool) -> Checked {
+    let client = set_up(&world, &[]).await?;
+    let is_placed = world.program(|at| order_in_time(at, is_fixed, is_locked)).await.flatten();
+    world.after_faults().await;
+    let order = client.exists("/order").await?;
+    assert!(is_placed != Some(false) || order.is_none(), "placed anyway");
+    Ok(())
+}
+
 #[test]
 fn timeout_that_is_taken_for_a_refusal_is_found() {
-    for is_locked in [false, true] {
-        finds(
-            "placed anyway",
-            "`create /order` of client 1 reached its",
-            async |world, is_fixed| {
-                let client = set_up(&world, &[]).await?;
-                let is_placed =
-                    world.program(|at| order_in_time(at, is_fixed, is_locked)).await.flatten();
-                world.after_faults().await;
-                let order = client.exists("/order").await?;
-                assert!(is_placed != Some(false) || order.is_none(), "placed anyway");
-                Ok(())
-            },
-        );
-    }
+    let fault = "`create /order` of client 1 reached its";
+    finds("placed anyway", fault, async |world, is_fixed| {
+        order_is_as_reported(world, is_fixed, false).await
+    });
+
+    // A holder that left its silent server early would lose the late request.
+    finds_in([only_delays(), only_delays()], "placed anyway", fault, async |world, is_fixed| {
+        order_is_as_reported(world, is_fixed, true).await
+    });
 }
 
 #[test]
