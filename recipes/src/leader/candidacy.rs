@@ -310,7 +310,11 @@ impl Candidacy {
 
 impl fmt::Debug for Candidacy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Candidacy").field("epoch", &self.epoch()).finish_non_exhaustive()
+        // A log line does not tell the application of a loss, as `epoch` would.
+        let epoch = self.shared.lock().leading.as_ref().and_then(|leading| {
+            leading.guard.validity().lost_untold().is_none().then(|| leading.guard.token())
+        });
+        f.debug_struct("Candidacy").field("epoch", &epoch).finish_non_exhaustive()
     }
 }
 
@@ -523,7 +527,7 @@ async fn lead(
                     state.session_hold = hold_session_after_loss(guard, reason);
                     state.leading = None;
                     state.deposed = Some(Arc::clone(guard.validity().loss_cell()));
-                    if !state.listeners.is_empty() {
+                    if state.listeners.iter().any(|listener| !listener.is_closed()) {
                         state.tell_loss();
                     }
                 });
