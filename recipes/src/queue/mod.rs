@@ -93,6 +93,7 @@ mod shards;
 mod simple;
 mod stream;
 mod take;
+mod unreturned;
 mod wait_queue;
 
 pub use delivery::Delivery;

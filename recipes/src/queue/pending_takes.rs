@@ -19,6 +19,7 @@ use znode::__private::{Cleanup, ClientInternals, StateListener};
 use znode::Client;
 
 use super::backlog::Role;
+use super::unreturned::UnreturnedItem;
 use crate::error::RecipeError;
 use crate::support::runtime::{AbortOnDrop, Runtime};
 
@@ -46,14 +47,12 @@ pub(super) struct RunningTake<'a, T: Send + 'static> {
 }
 
 /// Shows whether a take is claiming or removing an item. A timeout does not interrupt that.
-#[derive(Debug, Clone, Default)]
-pub(super) struct Claiming(Arc<ClaimState>);
+pub(super) struct Claiming<T>(Arc<ClaimState<T>>);
 
-#[derive(Debug, Default)]
-struct ClaimState {
+struct ClaimState<T> {
     is_set: AtomicBool,
-    /// Gets an error if undoing the take fails to return a removed item.
-    loss: Mutex<Option<oneshot::Receiver<RecipeError>>>,
+    /// Gets a removed item if undoing the take fails to return it.
+    unreturned: Mutex<Option<oneshot::Receiver<UnreturnedItem<T>>>>,
 }
 
 struct Shared<T>(Mutex<State<T>>);
@@ -70,7 +69,7 @@ struct State<T> {
 struct Take<T> {
     number: u64,
     role: Role,
-    claiming: Claiming,
+    claiming: Claiming<T>,
     /// `None` once the take has returned its result, or was undone.
     work: Mutex<Option<Work<T>>>,
 }
@@ -94,10 +93,12 @@ impl<T: Send + 'static> PendingTakes<T> {
         &'a self,
         client: &'a Client,
         role: Role,
-        work: impl FnOnce(Claiming) -> BoxFuture<'static, Taken<T>>,
+        work: impl FnOnce(Claiming<T>) -> BoxFuture<'static, Taken<T>>,
     ) -> RunningTake<'a, T> {
-        let claiming = Claiming::default();
-        let work = Work { future: work(claiming.clone()), waker: Waker::noop().clone() };
+        let claim = ClaimState { is_set: AtomicBool::new(false), unreturned: Mutex::new(None) };
+        let claiming = Claiming(Arc::new(claim));
+        let future = work(Claiming(Arc::clone(&claiming.0)));
+        let work = Work { future, waker: Waker::noop().clone() };
 
         let mut state = self.0.state();
         if state.client.is_none() {
@@ -179,11 +180,11 @@ impl<T: Send + 'static> RunningTake<'_, T> {
         polled.map(Some)
     }
 
-    /// Waits until an undone take has returned its item. Fails if the item may be lost.
-    pub(super) async fn undone(self) -> Result<(), RecipeError> {
-        let Some(loss) = self.take.claiming.loss().take() else { return Ok(()) };
-        // Without a loss, the sender is dropped.
-        loss.await.map_or(Ok(()), Err)
+    /// Waits until the take is undone. Returns its item if that may not be back in the queue.
+    pub(super) async fn undone(self) -> Option<UnreturnedItem<T>> {
+        let unreturned = self.take.claiming.unreturned().take()?;
+        // If the item is in the queue, the sender is dropped.
+        unreturned.await.ok()
     }
 
     /// Ends the take, instead of leaving it to the next call.
@@ -211,7 +212,7 @@ impl<T: Send + 'static> Drop for RunningTake<'_, T> {
     }
 }
 
-impl Claiming {
+impl<T> Claiming<T> {
     /// Runs the claim or the removal of an item.
     pub(super) async fn during<F: Future>(&self, claim: F) -> F::Output {
         self.0.is_set.store(true, Ordering::Relaxed);
@@ -221,9 +222,9 @@ impl Claiming {
     }
 
     /// Returns where to report that the removal which begins now could not be undone.
-    pub(super) fn loss_sender(&self) -> oneshot::Sender<RecipeError> {
+    pub(super) fn unreturned_sender(&self) -> oneshot::Sender<UnreturnedItem<T>> {
         let (sender, receiver) = oneshot::channel();
-        *self.loss() = Some(receiver);
+        *self.unreturned() = Some(receiver);
         sender
     }
 
@@ -231,8 +232,8 @@ impl Claiming {
         self.0.is_set.load(Ordering::Relaxed)
     }
 
-    fn loss(&self) -> MutexGuard<'_, Option<oneshot::Receiver<RecipeError>>> {
-        self.0.loss.lock().unwrap_or_else(PoisonError::into_inner)
+    fn unreturned(&self) -> MutexGuard<'_, Option<oneshot::Receiver<UnreturnedItem<T>>>> {
+        self.0.unreturned.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

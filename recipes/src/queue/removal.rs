@@ -3,11 +3,13 @@
 //! The item returns under its old name, and so to its old place.
 
 use bytes::Bytes;
+use tokio::sync::oneshot;
 use znode::__private::ClientInternals;
 use znode::{Client, CreateMode, ErrorKind, Op, OpResult, Outcome, Reply, Version};
 
 use super::paths::QueuePaths;
 use super::pending_takes::Claiming;
+use super::unreturned::UnreturnedItem;
 use crate::error::RecipeError;
 use crate::node::witness::{OnFailedUndo, Read, Witnesses};
 
@@ -17,11 +19,16 @@ const VERSIONS: i32 = 16;
 /// A removal without a witness. If it is dropped before its reply, a task puts the item back.
 struct UnprovenRemoval<'a> {
     client: &'a Client,
-    claiming: &'a Claiming,
     path: &'a str,
     data: &'a Bytes,
     version: Version,
-    reply: Option<Reply<Vec<OpResult>>>,
+    /// `None` once the reply has arrived.
+    in_flight: Option<InFlight>,
+}
+
+struct InFlight {
+    reply: Reply<Vec<OpResult>>,
+    call: oneshot::Sender<UnreturnedItem<Vec<u8>>>,
 }
 
 /// Removes the item at `path`, which was read with this data and version. If a quota leaves no room
@@ -32,16 +39,19 @@ struct UnprovenRemoval<'a> {
 pub(super) async fn commit_removal(
     witnesses: &Witnesses,
     paths: &QueuePaths,
-    claiming: &Claiming,
+    claiming: &Claiming<Vec<u8>>,
     path: &str,
     data: &Bytes,
     version: Version,
 ) -> Result<Option<Read>, RecipeError> {
     let client = &paths.client;
     let removal = Op::delete(path, version);
-    let undo = |newer: Option<Bytes>| put_back_ops(path, newer.as_ref().unwrap_or(data), version);
-    let on_loss = loss_report(client, claiming, path);
-    match witnesses.commit_after_read(path, vec![removal.clone()], undo, on_loss).await {
+    let call = claiming.unreturned_sender();
+    let undo = |newer: Option<Bytes>| {
+        let data = newer.unwrap_or_else(|| data.clone());
+        (put_back_ops(path, &data, version), failure_report(client, call, path, data))
+    };
+    match witnesses.commit_after_read(path, vec![removal.clone()], undo).await {
         Err(error) if failed_with(&error, ErrorKind::QuotaExceeded, None) => {}
         committed => return committed,
     }
@@ -49,12 +59,12 @@ pub(super) async fn commit_removal(
     // Both requests are queued at once, so the server executes the read directly before the
     // removal.
     let read = client.get_data(path);
-    let reply = Some(client.multi([removal]));
-    let mut removal = UnprovenRemoval { client, claiming, path, data, version, reply };
+    let in_flight = InFlight { reply: client.multi([removal]), call: claiming.unreturned_sender() };
+    let mut removal = UnprovenRemoval { client, path, data, version, in_flight: Some(in_flight) };
 
     let read = read.await;
-    let removed = removal.reply.as_mut().expect("it was set above").await;
-    removal.reply = None;
+    let removed = (&mut removal.in_flight.as_mut().expect("it was set above").reply).await;
+    removal.in_flight = None;
     match removed {
         Ok(_) => Ok(Some(read)),
         Err(error) if error.outcome() == Outcome::Unknown => Err(paths.failed(error).but_unknown()),
@@ -72,11 +82,11 @@ pub(super) fn failed_with(error: &RecipeError, kind: ErrorKind, index: Option<us
 
 impl Drop for UnprovenRemoval<'_> {
     fn drop(&mut self) {
-        let Some(reply) = self.reply.take() else { return };
+        let Some(InFlight { reply, call }) = self.in_flight.take() else { return };
         let client = self.client.for_background();
         let path = self.path.to_owned();
         let ops = put_back_ops(&path, self.data, self.version);
-        let on_loss = loss_report(&client, self.claiming, &path);
+        let on_failure = failure_report(&client, call, &path, self.data.clone());
         let undoing = client.begin_undo();
 
         self.client.runtime().spawn(async move {
@@ -86,23 +96,25 @@ impl Drop for UnprovenRemoval<'_> {
                 Err(_) => Ok(()),
             };
             if let Err(error) = put_back {
-                on_loss(RecipeError::client(&path, error));
+                on_failure(RecipeError::client(&path, error));
             }
             drop(undoing);
         });
     }
 }
 
-/// Returns a function that reports an item that was not put back: in the log, and to the call, if
-/// that is still running.
-fn loss_report(client: &Client, claiming: &Claiming, path: &str) -> OnFailedUndo {
+/// Returns a function that passes an item that was not put back to the call, if that is still
+/// running.
+fn failure_report(
+    client: &Client,
+    call: oneshot::Sender<UnreturnedItem<Vec<u8>>>,
+    path: &str,
+    data: Bytes,
+) -> OnFailedUndo {
     let session_id = client.session_id();
     let path = path.to_owned();
-    let call = claiming.loss_sender();
     Box::new(move |error| {
-        let message = "cannot return the item of a cancelled call to its queue; it may be lost";
-        tracing::warn!(%session_id, path, %error, "{message}");
-        let _ = call.send(error.but_unknown());
+        let _ = call.send(UnreturnedItem::new(session_id, path, data.into(), error));
     })
 }
 

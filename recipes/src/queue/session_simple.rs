@@ -86,7 +86,7 @@ impl SessionSimpleQueue {
 
     /// Repeats a search and a removal until a removal succeeds. Returns `None` if there is no item
     /// and `role` does not wait.
-    async fn search_and_remove(&self, role: Role, claiming: &Claiming) -> Taken<Vec<u8>> {
+    async fn search_and_remove(&self, role: Role, claiming: &Claiming<Vec<u8>>) -> Taken<Vec<u8>> {
         self.check_path()?;
 
         // The call outlasts a miss, so that it keeps its watches and its entry in the wait queue.
@@ -145,7 +145,7 @@ impl SessionSimpleQueue {
     async fn remove(
         &self,
         item: &Candidate,
-        claiming: &Claiming,
+        claiming: &Claiming<Vec<u8>>,
     ) -> Result<Option<Vec<u8>>, RecipeError> {
         let client = &self.paths.client;
         let path = self.paths.item(&item.position.name);
@@ -218,7 +218,7 @@ impl Source for SessionSimpleQueue {
         &self.pending_takes
     }
 
-    fn work(&self, role: Role, claiming: Claiming) -> BoxFuture<'static, Taken<Vec<u8>>> {
+    fn work(&self, role: Role, claiming: Claiming<Vec<u8>>) -> BoxFuture<'static, Taken<Vec<u8>>> {
         let queue = Self { pending_takes: PendingTakes::default(), ..self.clone() };
         async move { queue.search_and_remove(role, &claiming).await }.boxed()
     }

@@ -28,7 +28,11 @@ pub(super) trait Source: SessionState<Error = RecipeError> {
 
     /// Returns a future that searches and claims until it has an item. If `role` does not wait, it
     /// also ends when there is no item. Dropping the future returns its item to the queue.
-    fn work(&self, role: Role, claiming: Claiming) -> BoxFuture<'static, Taken<Self::Item>>;
+    fn work(
+        &self,
+        role: Role,
+        claiming: Claiming<Self::Item>,
+    ) -> BoxFuture<'static, Taken<Self::Item>>;
 }
 
 /// Until when a call lets a take search. `None` means without a limit.
@@ -142,7 +146,7 @@ async fn begin<S: Source>(queue: &S, role: Role, deadlines: Deadlines) -> Taken<
 }
 
 /// Polls a take until it has a result, or still searches at its deadline. Returns `None` if the
-/// take was undone because the session is about to end, and has lost no item.
+/// take was undone because the session is about to end, and has left its item in the queue.
 async fn finish<S: Source>(
     queue: &S,
     take: RunningTake<'_, S::Item>,
@@ -167,7 +171,7 @@ async fn finish<S: Source>(
     .await;
 
     if result.is_none() {
-        return take.undone().await.err().map(Err);
+        return take.undone().await.map(|unreturned| unreturned.accept().map(Some));
     }
     take.give_up();
     result

@@ -22,6 +22,7 @@ const TICK: Duration = Duration::from_millis(7);
 const SECOND: Duration = Duration::from_secs(1);
 /// More ticks than a call needs for an item.
 const TICKS_MAX: u32 = 16;
+const LOST_ITEM: &str = "cannot return the item of a cancelled call";
 
 const KINDS: [fn(&Client) -> Handle; 5] = [
     |client| Handle::Queue(Queue::new(client, QUEUE)),
@@ -347,7 +348,7 @@ async fn simple_queue_warns_if_it_may_not_put_an_item_back() {
     race.pause_after(OpCode::Multi, &mut Box::pin(queue.take())).await;
     drop(queue);
     until_idle().await;
-    assert_eq!(log.text().matches("cannot return the item of a cancelled call").count(), 1);
+    assert_eq!(log.text().matches(LOST_ITEM).count(), 1);
 }
 
 #[test]
@@ -369,5 +370,48 @@ fn simple_queue_warns_if_the_runtime_ends_during_a_removal() {
     drop(runtime);
     drop(take);
     drop(queue);
-    assert_eq!(log.text().matches("cannot return the item of a cancelled call").count(), 1);
+    assert_eq!(log.text().matches(LOST_ITEM).count(), 1);
+}
+
+/// The worker may remove items, but not put them back.
+#[tokio::test(start_paused = true)]
+async fn running_take_gets_the_item_that_close_or_detach_cannot_put_back() {
+    for (ticks, detaches) in (1..TICKS_MAX).flat_map(|ticks| [(ticks, false), (ticks, true)]) {
+        let (log, _recording) = Capture::start();
+        let race = Race::start().await;
+        let queue = SimpleQueue::new(&race.client, QUEUE);
+        queue.put("job").await.unwrap();
+        race.restrict(QUEUE, Perms::READ | Perms::DELETE).await;
+        race.server.delay_replies(ROUND_TRIP);
+
+        let shutdown = async {
+            sleep(TICK * ticks).await; // virtual: the clock is paused
+            if detaches {
+                let _ticket = race.client.detach().await.unwrap();
+            } else {
+                race.client.close().await.unwrap();
+            }
+        };
+        let (taken, ()) = tokio::join!(queue.take(), shutdown);
+
+        let is_removed = race.server.node(QUEUE).await.unwrap().stat.num_children == 0;
+        assert_eq!(taken.ok(), is_removed.then(|| b"job".to_vec()), "{ticks} ticks");
+        assert!(!log.text().contains(LOST_ITEM), "{ticks} ticks");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn simple_queue_warns_if_a_stream_is_dropped_with_an_item_that_was_not_put_back() {
+    let (log, _recording) = Capture::start();
+    let race = Race::start().await;
+    let queue = SimpleQueue::new(&race.client, QUEUE);
+    queue.put("job").await.unwrap();
+    race.restrict(QUEUE, Perms::READ | Perms::DELETE).await;
+
+    let mut items = queue.items();
+    race.pause_after(OpCode::Multi, &mut items.next()).await;
+    race.client.close().await.unwrap();
+    drop(items);
+    until_idle().await;
+    assert_eq!(log.text().matches(LOST_ITEM).count(), 1);
 }

@@ -17,7 +17,8 @@ use super::sender::Transaction;
 use super::{Committed, ReadReply, Witnesses};
 use crate::error::RecipeError;
 
-/// Gets the reason why a transaction may have been executed without being undone.
+/// Gets the reason why a transaction may have been executed without being undone. Unless the error's
+/// outcome is `Unknown`, that is certain.
 pub(crate) type OnFailedUndo = Box<dyn FnOnce(RecipeError) + Send>;
 
 /// Whether a transaction was executed, or why that is unknown. It is set before the chain sends
@@ -38,12 +39,12 @@ pub(super) enum Link {
 }
 
 /// Adds the undo of a transaction to the chain when it is dropped.
-pub(super) struct UndoOnDrop<'a, F: FnOnce(Option<Bytes>) -> Vec<Op>> {
+pub(super) struct UndoOnDrop<'a, F: FnOnce(Option<Bytes>) -> (Vec<Op>, OnFailedUndo)> {
     witnesses: &'a Witnesses,
     original: WasExecuted,
     /// The reads that were sent before the attempts of the transaction.
     reads: mpsc::UnboundedReceiver<ReadReply>,
-    undo: Option<(F, OnFailedUndo)>,
+    undo: Option<F>,
 }
 
 impl Link {
@@ -64,10 +65,11 @@ impl Link {
 
     /// Reports why the transaction may stand, if this is its undo.
     pub(super) fn report_failed_undo(&mut self, error: &RecipeError) {
-        if let Self::Undo { on_failure, .. } = self
+        if let Self::Undo { original, on_failure, .. } = self
             && let Some(on_failure) = on_failure.take()
         {
-            on_failure(error.clone());
+            let was_executed = matches!(original.get(), Some(Ok(true)));
+            on_failure(error.clone().unknown_if(!was_executed));
         }
     }
 }
@@ -88,14 +90,13 @@ impl Drop for Link {
     }
 }
 
-impl<'a, F: FnOnce(Option<Bytes>) -> Vec<Op>> UndoOnDrop<'a, F> {
+impl<'a, F: FnOnce(Option<Bytes>) -> (Vec<Op>, OnFailedUndo)> UndoOnDrop<'a, F> {
     pub(super) fn new(
         witnesses: &'a Witnesses,
         reads: mpsc::UnboundedReceiver<ReadReply>,
         undo: F,
-        on_failure: OnFailedUndo,
     ) -> Self {
-        Self { witnesses, original: Arc::default(), reads, undo: Some((undo, on_failure)) }
+        Self { witnesses, original: Arc::default(), reads, undo: Some(undo) }
     }
 
     /// Returns the link for the transaction that may have to be undone.
@@ -114,9 +115,13 @@ impl<'a, F: FnOnce(Option<Bytes>) -> Vec<Op>> UndoOnDrop<'a, F> {
     }
 }
 
-impl<F: FnOnce(Option<Bytes>) -> Vec<Op>> Drop for UndoOnDrop<'_, F> {
+impl<F: FnOnce(Option<Bytes>) -> (Vec<Op>, OnFailedUndo)> Drop for UndoOnDrop<'_, F> {
     fn drop(&mut self) {
-        let Some((undo, on_failure)) = self.undo.take() else { return };
+        let Some(undo) = self.undo.take() else { return };
+        let read = self.last_read().and_then(FutureExt::now_or_never);
+        let data = read.and_then(Result::ok).map(|(data, _)| data);
+        let (ops, on_failure) = undo(data);
+
         let link = Link::Undo {
             original: Arc::clone(&self.original),
             on_failure: Some(on_failure),
@@ -126,10 +131,7 @@ impl<F: FnOnce(Option<Bytes>) -> Vec<Op>> Drop for UndoOnDrop<'_, F> {
             return;
         }
 
-        let read = self.last_read().and_then(FutureExt::now_or_never);
-        let data = read.and_then(Result::ok).map(|(data, _)| data);
         let (caller, _) = oneshot::channel();
-        let ops = undo(data);
         let span = Span::none();
         self.witnesses.push(Transaction { ops, required: None, read: None, span, caller, link });
     }
