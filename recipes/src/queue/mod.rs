@@ -55,6 +55,7 @@
 // | `delivery` | acknowledges a claimed item, or returns it to the queue |
 // | `batch`, `delivery/splitting` | split a node with several items into one node for each |
 // | `removal` | removes an item of a simple queue, and puts it back if the call is undone |
+// | `unreturned` | gives an item that was not put back to its call, or reports its loss |
 // | `deliveries`, `stream` | take items in a loop; the type of that stream |
 // | `room` | admits a session's puts while a queue with a capacity has room |
 // | `operator` | lists, fills and moves a queue of any kind, for the `znode` command |

@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use tokio::sync::oneshot;
 use znode::__private::ClientInternals;
-use znode::{Client, CreateMode, ErrorKind, Op, OpResult, Outcome, Reply, Version};
+use znode::{Client, CreateMode, Error, ErrorKind, Op, OpResult, Outcome, Reply, Version};
 
 use super::paths::QueuePaths;
 use super::pending_takes::Claiming;
@@ -29,6 +29,12 @@ struct UnprovenRemoval<'a> {
 struct InFlight {
     reply: Reply<Vec<OpResult>>,
     call: oneshot::Sender<UnreturnedItem<Vec<u8>>>,
+}
+
+/// Reports an item as possibly lost if the runtime ends before the task that puts it back.
+struct ReportOnDrop {
+    path: String,
+    on_failure: Option<OnFailedUndo>,
 }
 
 /// Removes the item at `path`, which was read with this data and version. If a quota leaves no room
@@ -84,9 +90,9 @@ impl Drop for UnprovenRemoval<'_> {
     fn drop(&mut self) {
         let Some(InFlight { reply, call }) = self.in_flight.take() else { return };
         let client = self.client.for_background();
-        let path = self.path.to_owned();
-        let ops = put_back_ops(&path, self.data, self.version);
-        let on_failure = failure_report(&client, call, &path, self.data.clone());
+        let ops = put_back_ops(self.path, self.data, self.version);
+        let on_failure = failure_report(&client, call, self.path, self.data.clone());
+        let mut report = ReportOnDrop { path: self.path.to_owned(), on_failure: Some(on_failure) };
         let undoing = client.begin_undo();
 
         self.client.runtime().spawn(async move {
@@ -95,11 +101,26 @@ impl Drop for UnprovenRemoval<'_> {
                 Err(error) if error.outcome() == Outcome::Unknown => Err(error),
                 Err(_) => Ok(()),
             };
-            if let Err(error) = put_back {
-                on_failure(RecipeError::client(&path, error));
-            }
+            report.finish(put_back);
             drop(undoing);
         });
+    }
+}
+
+impl ReportOnDrop {
+    /// Only the first call has an effect.
+    fn finish(&mut self, put_back: Result<(), Error>) {
+        if let Some(on_failure) = self.on_failure.take()
+            && let Err(error) = put_back
+        {
+            on_failure(RecipeError::client(&self.path, error));
+        }
+    }
+}
+
+impl Drop for ReportOnDrop {
+    fn drop(&mut self) {
+        self.finish(Err(Error::new(ErrorKind::Closed, "multi", Outcome::Unknown)));
     }
 }
 

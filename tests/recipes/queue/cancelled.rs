@@ -131,6 +131,20 @@ impl Scene {
     }
 }
 
+/// Returns a slow server whose simple queue has one item, and a client that has not used it yet.
+async fn start_with_one_item(has_room_for_a_witness: bool) -> (TestingServer, Client) {
+    let spec = InstanceSpec::new().zoo_cfg("enforceQuota=true").unwrap();
+    let server = TestingServer::start_with(spec).await.unwrap();
+    let (client, producer) = tokio::try_join!(server.connect(), server.connect()).unwrap();
+    SimpleQueue::new(&producer, QUEUE).put("job").await.unwrap();
+    if !has_room_for_a_witness {
+        let quota = Quota { count_hard: Some(1), ..Quota::default() };
+        producer.set_quota(&format!("{QUEUE}-witnesses"), &quota).await.unwrap();
+    }
+    server.delay_replies(ROUND_TRIP);
+    (server, client)
+}
+
 fn numbers(count: usize) -> Vec<String> {
     (0..count).map(|number| number.to_string()).collect()
 }
@@ -321,18 +335,11 @@ fn simple_queue_keeps_the_item_of_a_take_that_is_cancelled_at_the_end_of_a_progr
 #[tokio::test(start_paused = true)]
 async fn simple_queue_puts_an_item_back_without_a_witness() {
     for ticks in 1..TICKS_MAX {
-        let spec = InstanceSpec::new().zoo_cfg("enforceQuota=true").unwrap();
-        let server = TestingServer::start_with(spec).await.unwrap();
-        let (client, other) = tokio::try_join!(server.connect(), server.connect()).unwrap();
-        let producer = SimpleQueue::new(&other, QUEUE);
-        producer.put("job").await.unwrap();
-        let quota = Quota { count_hard: Some(1), ..Quota::default() };
-        other.set_quota(&format!("{QUEUE}-witnesses"), &quota).await.unwrap();
-
-        server.delay_replies(ROUND_TRIP);
+        let (server, client) = start_with_one_item(false).await;
+        let other = SimpleQueue::new(&server.connect().await.unwrap(), QUEUE);
         if timeout(TICK * ticks, SimpleQueue::new(&client, QUEUE).take()).await.is_err() {
             client.close().await.unwrap();
-            assert_eq!(producer.peek().await.unwrap().unwrap(), b"job", "{ticks} ticks");
+            assert_eq!(other.peek().await.unwrap().unwrap(), b"job", "{ticks} ticks");
         }
     }
 }
@@ -353,24 +360,24 @@ async fn simple_queue_warns_if_it_may_not_put_an_item_back() {
 
 #[test]
 fn simple_queue_warns_if_the_runtime_ends_during_a_removal() {
-    let (log, _recording) = Capture::start();
-    let mut builder = tokio::runtime::Builder::new_current_thread();
-    let runtime = builder.enable_all().start_paused(true).build().unwrap();
-    let race = runtime.block_on(Race::start());
-    let queue = SimpleQueue::new(&race.client, QUEUE);
-    let mut take = Box::pin(queue.take());
-    runtime.block_on(async {
-        queue.put("job").await.unwrap();
-        race.server.delay_replies(ROUND_TRIP);
-        while race.server.node(QUEUE).await.unwrap().stat.num_children > 0 {
-            race.pause_after(OpCode::Multi, &mut take).await;
-        }
-    });
+    for has_room_for_a_witness in [true, false] {
+        let (log, _recording) = Capture::start();
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        let runtime = builder.enable_all().start_paused(true).build().unwrap();
+        let (server, client) = runtime.block_on(start_with_one_item(has_room_for_a_witness));
+        let queue = SimpleQueue::new(&client, QUEUE);
+        let mut take = Box::pin(queue.take());
+        runtime.block_on(async {
+            while server.node(QUEUE).await.unwrap().stat.num_children > 0 {
+                timeout(TICK, &mut take).await.unwrap_err();
+            }
+        });
 
-    drop(runtime);
-    drop(take);
-    drop(queue);
-    assert_eq!(log.text().matches(LOST_ITEM).count(), 1);
+        drop(runtime);
+        drop(take);
+        drop(queue);
+        assert_eq!(log.text().matches(LOST_ITEM).count(), 1, "{has_room_for_a_witness}");
+    }
 }
 
 /// The worker may remove items, but not put them back.
