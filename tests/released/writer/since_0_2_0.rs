@@ -51,7 +51,10 @@ pub async fn write_split_batch(client: &Client) -> Result<(), Error> {
 }
 
 pub async fn write_ttl_node(client: &Client) -> Result<(), Error> {
-    TtlNode::new(client, "/lease", DECADES, "held")?.until_created().await?;
+    let (_, child_created) = client.exists_watched("/lease/touch").await?;
+    // The handle creates the child after the node, and only until it is dropped.
+    let _lease = TtlNode::new(client, "/lease", DECADES, "held")?;
+    child_created.await?;
     Ok(())
 }
 
