@@ -7,8 +7,9 @@ use std::ops::Range;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, ensure};
-use chrono::{DateTime, Utc};
 use croner::Cron;
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -66,8 +67,9 @@ async fn create_tables(db: &impl Database) {
 /// Returns the first due time after `after`, in UTC. If there is none, it returns `after`, which
 /// makes the job fail.
 fn next_due(schedule: &Cron, after: SystemTime) -> SystemTime {
-    let due = schedule.find_next_occurrence(&DateTime::<Utc>::from(after), false);
-    due.map_or(after, SystemTime::from)
+    let Ok(time) = Timestamp::try_from(after) else { return after };
+    let due = schedule.find_next_occurrence(&time.to_zoned_datetime(TimeZone::UTC), false);
+    due.ok().and_then(|due| due.try_into().ok()).unwrap_or(after)
 }
 
 /// Bills each customer in arrears, until the end of the period, and queues the period's invoices.
@@ -75,8 +77,8 @@ fn next_due(schedule: &Cron, after: SystemTime) -> SystemTime {
 /// This runs at least once per period. It needs no fence, because a repeated or late run is
 /// harmless: [`BILL`] bills no time twice, and [`CHARGE`] ignores a second item.
 async fn bill(db: &impl Database, queue: &Queue, period: Range<SystemTime>) -> Result<()> {
-    let start = DateTime::<Utc>::from(period.start).timestamp();
-    let end = DateTime::<Utc>::from(period.end).timestamp();
+    let start = Timestamp::try_from(period.start)?.as_second();
+    let end = Timestamp::try_from(period.end)?.as_second();
     db.query(BILL, &[end]).await?;
 
     let mut items = Vec::new();

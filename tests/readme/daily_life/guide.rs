@@ -80,8 +80,8 @@ pub(super) mod skipping {
 pub(super) mod time_zone {
     include!("snippets/time_zone.rs");
 
-    pub(crate) fn next(cron: &croner::Cron, time: SystemTime) -> SystemTime {
-        next_in_berlin(cron, time)
+    pub(crate) fn next(zone: &TimeZone, cron: &croner::Cron, time: SystemTime) -> SystemTime {
+        next_in(zone, cron, time)
     }
 }
 

@@ -2,10 +2,11 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use chrono::{DateTime, Utc};
 use croner::Cron;
 use futures::FutureExt;
 use futures::channel::oneshot;
+use jiff::Timestamp;
+use jiff::tz::{Offset, TimeZone};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 use znode::__private::ClientInternals;
@@ -145,15 +146,16 @@ fn failing_period_is_given_up_after_six_hours_and_the_next_one_runs() {
 #[test]
 fn schedule_in_a_time_zone_is_due_once_a_day_when_the_clocks_change() {
     let cron: Cron = "30 2 * * *".parse().unwrap();
+    let berlin = TimeZone::get("Europe/Berlin").unwrap();
     for due_times in [
         // On 29 March, Berlin has no 02:30.
         ["2026-03-28T02:30:00+01:00", "2026-03-29T03:00:00+02:00", "2026-03-30T02:30:00+02:00"],
         // On 25 October, it has two.
         ["2026-10-24T02:30:00+02:00", "2026-10-25T02:30:00+02:00", "2026-10-26T02:30:00+01:00"],
     ] {
-        let times = due_times.map(|text| DateTime::parse_from_rfc3339(text).unwrap().into());
+        let times = due_times.map(|text| text.parse::<Timestamp>().unwrap().try_into().unwrap());
         for pair in times.windows(2) {
-            assert_eq!(guide::time_zone::next(&cron, pair[0]), pair[1], "{due_times:?}");
+            assert_eq!(guide::time_zone::next(&berlin, &cron, pair[0]), pair[1], "{due_times:?}");
         }
     }
 }
@@ -218,9 +220,7 @@ impl Life {
         }
 
         let cron: Cron = schedule.parse().unwrap();
-        let next = move |time: SystemTime| -> SystemTime {
-            cron.find_next_occurrence(&DateTime::<Utc>::from(time), false).unwrap().into()
-        };
+        let next = move |time| guide::time_zone::next(&TimeZone::UTC, &cron, time);
         Instance { running, task: self.world.spawn(guide::job::run_by(next, supervisor, stop)) }
     }
 
@@ -260,7 +260,7 @@ fn hour(nth: i32) -> SystemTime {
 
 /// Formats an [`hour`] as `date -u -Iseconds` does.
 fn rfc_3339(nth: i32) -> String {
-    DateTime::<Utc>::from(hour(nth)).to_rfc3339()
+    Timestamp::try_from(hour(nth)).unwrap().display_with_offset(Offset::UTC).to_string()
 }
 
 async fn sleep_until(time: SystemTime) {

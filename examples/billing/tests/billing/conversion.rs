@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use billing::database::{BILL, CREATE_TABLES};
-use chrono::DateTime;
+use jiff::Timestamp;
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
@@ -36,7 +36,7 @@ const TABLES_OF_0_1_3: &str = "
 
 /// Bills until this number of days after [`PAID_UNTIL`].
 async fn bill(db: &Client, days: i64) -> Result<()> {
-    let due = DateTime::parse_from_rfc3339(PAID_UNTIL)?.timestamp() + days * 86_400;
+    let due = PAID_UNTIL.parse::<Timestamp>()?.as_second() + days * 86_400;
     db.query_typed(BILL, &[(&due, Type::INT8)]).await?;
     Ok(())
 }

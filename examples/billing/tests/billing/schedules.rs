@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use billing::database::{BILL, CREATE_TABLES};
-use chrono::DateTime;
+use jiff::Timestamp;
 use tokio::time::sleep;
 use znode::{Parents, Version};
 use znode_testing::{ClusterSpec, Faults, InstanceSpec, Simulation, World};
@@ -245,5 +245,5 @@ impl Service {
 
 /// Converts a time in UTC, such as `2023-12-01T06:00`, to seconds since 1970.
 fn seconds(time: &str) -> Result<i64> {
-    Ok(DateTime::parse_from_rfc3339(&format!("{time}:00Z"))?.timestamp())
+    Ok(format!("{time}:00Z").parse::<Timestamp>()?.as_second())
 }

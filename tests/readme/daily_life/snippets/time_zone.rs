@@ -1,6 +1,11 @@
 use std::time::SystemTime;
 
-fn next_in_berlin(cron: &croner::Cron, time: SystemTime) -> SystemTime {
-    let local = chrono::DateTime::<chrono::Utc>::from(time).with_timezone(&chrono_tz::Europe::Berlin);
-    cron.find_next_occurrence(&local, false).map_or(time, SystemTime::from)
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+
+/// Returns the first due time after `time`, in a zone such as `TimeZone::get("Europe/Berlin")?`.
+fn next_in(zone: &TimeZone, cron: &croner::Cron, time: SystemTime) -> SystemTime {
+    let Ok(after) = Timestamp::try_from(time) else { return time };
+    let due = cron.find_next_occurrence(&after.to_zoned_datetime(zone.clone()), false);
+    due.ok().and_then(|due| due.try_into().ok()).unwrap_or(time)
 }
