@@ -7,7 +7,7 @@ use futures::StreamExt;
 use futures::stream::BoxStream;
 use tokio::time::{sleep, timeout};
 use znode::proto::OpCode;
-use znode::{Client, ConnectOptions, Perms, Quota};
+use znode::{Client, ConnectOptions, Outcome, Perms, Quota};
 use znode_recipes::{Delivery, Layout, Queue, ShardedQueue, SimpleQueue};
 use znode_testing::{InstanceSpec, TestingServer};
 use znode_tests::support::Capture;
@@ -421,4 +421,21 @@ async fn simple_queue_warns_if_a_stream_is_dropped_with_an_item_that_was_not_put
     drop(items);
     until_idle().await;
     assert_eq!(log.text().matches(LOST_ITEM).count(), 1);
+}
+
+/// The servers put the item back, but the worker never learns that.
+#[tokio::test(start_paused = true)]
+async fn running_take_does_not_get_an_item_that_may_be_back_in_the_queue() {
+    let race = Race::start().await;
+    let queue = SimpleQueue::new(&race.client, QUEUE);
+    queue.put("job").await.unwrap();
+
+    let mut take = Box::pin(queue.take());
+    race.pause_after(OpCode::Multi, &mut take).await;
+    race.wire.refuse();
+    race.wire.cut_before_reply(OpCode::Multi);
+    let _ = race.client.close().await;
+
+    assert_eq!(take.await.unwrap_err().outcome(), Outcome::Unknown);
+    assert_eq!(SimpleQueue::new(&race.other, QUEUE).peek().await.unwrap().unwrap(), b"job");
 }
