@@ -45,11 +45,12 @@ Exit codes:
 
 /// What errors of the client and the recipes advise their callers to do in Rust, and what users of
 /// the command can do instead.
-const ADVICE: [(&str, &str); 16] = [
+const ADVICE: [(&str, &str); 17] = [
     ("with create_or_set or update", "with `znode set --create`"),
     ("ConnectOptions::default_acl or the setting", "the setting"),
     ("Acl::creator_all() (auth::cdrwa)", "auth::cdrwa"),
-    ("Acl::open() (world:anyone:cdrwa)", "world:anyone:cdrwa"),
+    ("vec![Acl::creator_all()] (auth::cdrwa)", "auth::cdrwa"),
+    ("vec![Acl::open()] (world:anyone:cdrwa)", "world:anyone:cdrwa"),
     (
         "Acl::creator_all needs an identity, as does any entry with the scheme `auth`",
         "an entry with the scheme `auth` needs an identity",
@@ -308,6 +309,7 @@ mod tests {
             (InvalidConnectString::Credentials.to_string(), "`znode --help` explains"),
             ("dns-srv://zk".parse::<ConnectString>().unwrap_err().to_string(), "SRV records"),
             (InvalidAcl::NotChosen.to_string(), "(ZNODE_DEFAULT_ACL) to auth::cdrwa for"),
+            (InvalidAcl::NotChosen.to_string(), "or to world:anyone:cdrwa for"),
             (TlsFault::NotConfigured.to_string(), "start another shell"),
             (TlsFault::InvalidOptions.to_string(), "cannot load the certificates or keys"),
             ("add it with TlsOptions::root_certificates".to_owned(), "add it with tls_roots"),

@@ -41,9 +41,9 @@ pub enum InvalidAcl {
     /// ACL](crate::manual::security#permissions) for new nodes.
     #[error(
         "a client with a login must choose the ACL of new nodes; set ConnectOptions::default_acl \
-         or the setting default_acl (ZNODE_DEFAULT_ACL) to Acl::creator_all() (auth::cdrwa) for \
-         nodes that only this login can use, or to Acl::open() (world:anyone:cdrwa) for nodes that \
-         everybody can read and change"
+         or the setting default_acl (ZNODE_DEFAULT_ACL) to vec![Acl::creator_all()] (auth::cdrwa) \
+         for nodes that only this login can use, or to vec![Acl::open()] (world:anyone:cdrwa) for \
+         nodes that everybody can read and change"
     )]
     NotChosen,
     /// The scheme is empty.

@@ -33,7 +33,7 @@ pub fn of_copy(original: &[Acl], limit: &[Acl]) -> Result<Vec<Acl>, &'static str
     if has_hidden_hash(&copy) {
         return Err("the server has hidden the hashes in the original's ACL; read the original \
                     with the ADMIN permission, or log in and make a private copy, with the default \
-                    ACL Acl::creator_all() (auth::cdrwa)");
+                    ACL vec![Acl::creator_all()] (auth::cdrwa)");
     }
     if copy.is_empty() || (has_admin(original) && has_admin(limit) && !has_admin(&copy)) {
         return Err("a copy allows only what both its original and the default ACL allow, so \

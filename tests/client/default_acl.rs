@@ -20,7 +20,8 @@ fn assert_asks_for_an_acl(error: &Error) {
         (ErrorKind::InvalidAcl, Outcome::NotSent),
         "{error}"
     );
-    for part in ["default_acl", "ZNODE_DEFAULT_ACL", "Acl::creator_all()", "Acl::open()"] {
+    let lists = ["vec![Acl::creator_all()]", "vec![Acl::open()]"];
+    for part in ["default_acl", "ZNODE_DEFAULT_ACL"].into_iter().chain(lists) {
         assert!(error.to_string().contains(part), "{error}");
     }
 }
