@@ -53,8 +53,9 @@ pub async fn write_split_batch(client: &Client) -> Result<(), Error> {
 pub async fn write_ttl_node(client: &Client) -> Result<(), Error> {
     let (_, child_created) = client.exists_watched("/lease/touch").await?;
     // The handle creates the child after the node, and only until it is dropped.
-    let _lease = TtlNode::new(client, "/lease", DECADES, "held")?;
-    child_created.await?;
+    let lease = TtlNode::new(client, "/lease", DECADES, "held")?;
+    lease.until_created().await?;
+    tokio::time::timeout(Duration::from_secs(60), child_created).await??;
     Ok(())
 }
 
