@@ -7,7 +7,7 @@ use futures::StreamExt;
 use futures::stream::BoxStream;
 use tokio::time::{sleep, timeout};
 use znode::proto::OpCode;
-use znode::{Client, ConnectOptions, Outcome, Perms, Quota};
+use znode::{Acl, Client, ConnectOptions, Outcome, Perms, Quota, Version};
 use znode_recipes::{Delivery, Layout, Queue, ShardedQueue, SimpleQueue};
 use znode_testing::{InstanceSpec, TestingServer};
 use znode_tests::support::Capture;
@@ -438,4 +438,24 @@ async fn running_take_does_not_get_an_item_that_may_be_back_in_the_queue() {
 
     assert_eq!(take.await.unwrap_err().outcome(), Outcome::Unknown);
     assert_eq!(SimpleQueue::new(&race.other, QUEUE).peek().await.unwrap().unwrap(), b"job");
+}
+
+/// The quota has no room for a witness, and the worker may not put the item back.
+#[tokio::test(start_paused = true)]
+async fn running_take_without_a_witness_gets_the_item_that_close_cannot_put_back() {
+    for ticks in 1..TICKS_MAX {
+        let (server, client) = start_with_one_item(false).await;
+        let acl = [Acl::new(Perms::READ | Perms::DELETE, "world", "anyone").unwrap()];
+        client.set_acl(QUEUE, &acl, Version::ANY).await.unwrap();
+
+        let queue = SimpleQueue::new(&client, QUEUE);
+        let shutdown = async {
+            sleep(TICK * ticks).await; // virtual: the clock is paused
+            client.close().await.unwrap();
+        };
+        let (taken, ()) = tokio::join!(queue.take(), shutdown);
+
+        let is_removed = server.node(QUEUE).await.unwrap().stat.num_children == 0;
+        assert_eq!(taken.ok(), is_removed.then(|| b"job".to_vec()), "{ticks} ticks");
+    }
 }
