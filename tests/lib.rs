@@ -7,9 +7,6 @@ pub mod support;
 /// The pages of the manual with examples. `cargo test` compiles and runs these.
 #[cfg(doctest)]
 pub mod manual {
-    #[doc = include_str!("../docs/busy-locks.md")]
-    pub struct BusyLocks;
-
     #[doc = include_str!("../docs/checkpoints.md")]
     pub struct Checkpoints;
 

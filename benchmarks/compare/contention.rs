@@ -12,7 +12,7 @@ const TASKS: [u32; 2] = [1, 20];
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Prize {
     Counter,
-    Lock { is_timed: bool, is_local: bool },
+    Lock { is_timed: bool },
 }
 
 /// A workload. One round of it gives the figures of two rows.
@@ -37,8 +37,7 @@ impl Contest {
 
     /// Returns the workloads of all rows.
     pub(crate) fn workloads() -> Vec<Workload> {
-        let locks = [(false, false), (false, true), (true, false), (true, true)]
-            .map(|(is_timed, is_local)| Prize::Lock { is_timed, is_local });
+        let locks = [false, true].map(|is_timed| Prize::Lock { is_timed });
         let prizes = [Prize::Counter].into_iter().chain(locks);
         let contests = prizes.flat_map(|prize| TASKS.map(|tasks| Self { prize, tasks }));
         contests.flat_map(|it| it.measures().map(|of| Workload::Contention(it, of))).collect()
@@ -48,22 +47,17 @@ impl Contest {
     pub(crate) fn request(self) -> (&'static str, u32) {
         let name = match self.prize {
             Prize::Counter => "hot-counter",
-            Prize::Lock { is_timed: false, is_local: false } => "hot-lock",
-            Prize::Lock { is_timed: true, is_local: false } => "hot-timed-lock",
-            Prize::Lock { is_timed: false, is_local: true } => "hot-local-lock",
-            Prize::Lock { is_timed: true, is_local: true } => "hot-local-timed-lock",
+            Prize::Lock { is_timed: false } => "hot-lock",
+            Prize::Lock { is_timed: true } => "hot-timed-lock",
         };
         (name, self.tasks)
     }
 
     pub(crate) fn title(self, measure: Measure) -> String {
         let (prize, operations) = match self.prize {
-            Prize::Counter => ("counter".to_owned(), "additions"),
-            Prize::Lock { is_timed, is_local } => {
-                let limit = if is_timed { ", timeout" } else { "" };
-                let queue = if is_local { ", local queue" } else { "" };
-                (format!("lock{limit}{queue}"), "grants")
-            }
+            Prize::Counter => ("counter", "additions"),
+            Prize::Lock { is_timed: false } => ("lock", "grants"),
+            Prize::Lock { is_timed: true } => ("lock, timeout", "grants"),
         };
         let measure = match measure {
             Measure::Rate => operations,
@@ -114,6 +108,6 @@ mod tests {
             figures.map(|(_, figure)| figure.to_string())
         };
         assert_eq!(figures(Prize::Counter), ["40", "50"]);
-        assert_eq!(figures(Prize::Lock { is_timed: true, is_local: false }), ["40", "7"]);
+        assert_eq!(figures(Prize::Lock { is_timed: true }), ["40", "7"]);
     }
 }

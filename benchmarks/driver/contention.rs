@@ -74,8 +74,6 @@ impl Handle {
             "hot-counter" => Self::Counter(Counter::new(client, format!("{}/counter", round.path))),
             "hot-lock" => Self::Lock(mutex),
             "hot-timed-lock" => Self::TimedLock(mutex),
-            "hot-local-lock" => Self::Lock(mutex.with_local_queue()),
-            "hot-local-timed-lock" => Self::TimedLock(mutex.with_local_queue()),
             other => return Err(format!("znode has no workload {other}").into()),
         })
     }

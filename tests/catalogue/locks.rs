@@ -3,12 +3,11 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use futures::TryFutureExt;
 use znode::__private::ClientInternals;
 use znode::{Client, CreateMode, ErrorKind, Parents, Version};
 use znode_recipes::{
-    CloseMode, ColdStandby, Guard, HotStandby, LeaderLatch, LeaderSelector, LockOptions, MultiLock,
-    Mutex, PeriodicJob, ReadWriteLock, ReentrantGuard, Semaphore, Shift, Upgrade,
+    CloseMode, ColdStandby, HotStandby, LeaderLatch, LeaderSelector, LockOptions, MultiLock, Mutex,
+    PeriodicJob, ReadWriteLock, ReentrantGuard, Semaphore, Shift, Upgrade,
 };
 
 use super::{Begun, MOMENT, finish_with, keep};
@@ -43,14 +42,6 @@ pub(super) async fn strict_mutex(client: Client, path: String) -> Begun {
         lost.await;
         released
     })
-}
-
-pub(super) async fn local_queue(client: Client, path: String) -> Begun {
-    let mutex = Mutex::new(&client, path).with_local_queue();
-    let once = || in_task(&client, mutex.lock_within(GUARD).and_then(Guard::release));
-    tokio::try_join!(once(), once())?;
-    let guard = mutex.lock().await?;
-    finish_with(async { guard.release().await })
 }
 
 pub(super) async fn reentrant_guard(client: Client, path: String) -> Begun {

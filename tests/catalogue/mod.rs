@@ -69,7 +69,6 @@ macro_rules! uses {
 pub const USES: &[Use] = uses![
     locks::mutex of "Mutex" since 4,
     locks::strict_mutex of "Mutex" since 4,
-    locks::local_queue of "Mutex" since 4,
     locks::reentrant_guard of "Mutex" since 4,
     locks::lock_delay of "with_lock_delay" since 4,
     locks::guarded_writes of "GuardedClient" since 4,

@@ -51,27 +51,18 @@ record Contention(Callable<CuratorFramework> open, String path, int threads, dou
         });
     }
 
-    double lock(boolean isTimed, boolean isLocal) throws Exception {
+    double lock(boolean isTimed) throws Exception {
         // Without a timeout, a thread waits longer than any round lasts.
         long limit = isTimed ? TimeUnit.MILLISECONDS.toNanos(LIMIT_MS) : TimeUnit.DAYS.toNanos(1);
-        return measure((client, shared) -> {
+        return measure((client, local) -> {
             // Threads that share a mutex are all woken by each of its events, and each lists the queue.
             InterProcessMutex mutex = new InterProcessMutex(client, path);
-            Lock local = isLocal ? shared : new ReentrantLock();
             return () -> {
-                long deadline = System.nanoTime() + limit;
-                if (!local.tryLock(limit, TimeUnit.NANOSECONDS)) {
+                if (!mutex.acquire(limit, TimeUnit.NANOSECONDS)) {
                     return false;
                 }
-                try {
-                    if (!mutex.acquire(Math.max(0, deadline - System.nanoTime()), TimeUnit.NANOSECONDS)) {
-                        return false;
-                    }
-                    mutex.release();
-                    return true;
-                } finally {
-                    local.unlock();
-                }
+                mutex.release();
+                return true;
             };
         });
     }
@@ -81,7 +72,7 @@ record Contention(Callable<CuratorFramework> open, String path, int threads, dou
         List<Lock> locals = new ArrayList<>();
         for (int session = 0; session < SESSIONS; session++) {
             clients.add(open.call());
-            // A fair lock would be slower: with a timeout, it gives each thread its turn too late.
+            // A fair lock would be slower.
             locals.add(new ReentrantLock());
             COMPLETED.set(session, 0);
         }

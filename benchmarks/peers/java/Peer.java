@@ -83,10 +83,8 @@ public final class Peer {
             case "hand-over" -> handOver();
             case "free-lock" -> freeLock();
             case "hot-counter" -> contention.counter();
-            case "hot-lock" -> contention.lock(false, false);
-            case "hot-timed-lock" -> contention.lock(true, false);
-            case "hot-local-lock" -> contention.lock(false, true);
-            case "hot-local-timed-lock" -> contention.lock(true, true);
+            case "hot-lock" -> contention.lock(false);
+            case "hot-timed-lock" -> contention.lock(true);
             case "item-wait" -> workers.itemWait();
             case "completed" -> Contention.COMPLETED.get(count);
             case "election" -> election();

@@ -17,8 +17,7 @@ includes the wait. The command only reads.
 
 Below each client is its node. `znode rm` of a holder's node frees the lock at once, although the
 holder may still be working, so end its process instead if you can. A queue-line is not a lock,
-but the wait queue of a queue's idle workers. The calls of a mutex with a local queue share up to
-four nodes, so more calls may wait than are shown. A counter's turns are not listed.
+but the wait queue of a queue's idle workers. A counter's turns are not listed.
 
 The holders of queue-claims are the workers that have items. They are also shown for the queue's own
 path, unless it has another path for its claims.

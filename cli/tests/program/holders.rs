@@ -217,27 +217,3 @@ async fn turns_and_witnesses_of_a_counter_are_no_contenders() {
     assert_eq!(lock["holders"].as_array().unwrap().len(), 1);
     assert_eq!([&lock["waiters"], &lock["warnings"]], [&serde_json::json!([]); 2]);
 }
-
-#[tokio::test]
-async fn local_queue_is_shown_with_its_nodes() {
-    let fixture = Fixture::start().await;
-    let client = fixture.client().await;
-    let options = LockOptions::new().data("a");
-    let mutex = Mutex::new(&client, "/l").with_options(options).with_local_queue();
-    let guard = soon(mutex.lock()).await.unwrap();
-    let until_shown = async {
-        loop {
-            let lock = fixture.run(&["holders", "--json"]).await.json().remove(0);
-            if lock["waiters"][0].is_object() {
-                return lock;
-            }
-        }
-    };
-    let lock = tokio::select! {
-        lock = soon(until_shown) => lock,
-        _ = join_all((0..20).map(|_| mutex.lock())) => panic!("the lock is held"),
-    };
-    assert_eq!(lock["holders"][0]["token"], guard.token().to_string());
-    assert!(lock["waiters"].as_array().unwrap().len() <= 4, "{lock}");
-    assert_eq!(lock["waiters"][0]["data"], "a");
-}

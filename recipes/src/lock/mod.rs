@@ -28,7 +28,6 @@ mod give_up;
 mod ignored;
 mod leases;
 mod limit;
-mod local_queue;
 mod multi_lock;
 mod mutex;
 mod permits;

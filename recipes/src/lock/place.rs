@@ -12,7 +12,6 @@ use znode::__private::yield_at_end;
 
 use super::acquire::{Attempts, LockQueue, Turn};
 use super::give_up::QueueLimits;
-use super::local_queue::NodeListener;
 use super::wait::{Wait, granted};
 use crate::error::LockError;
 use crate::guard::Guard;
@@ -99,14 +98,9 @@ pub struct Waiting {
     last_reported: Option<Place>,
 }
 
-/// Who is told each position at which a contender waits.
+/// The slot from which a [`Waiting`] stream takes the newest position of its contender.
 #[derive(Clone, Copy)]
-pub(crate) enum PlaceListener<'a> {
-    /// A [`Waiting`] stream, which takes the newest position from this slot.
-    Stream(&'a Mutex<Option<Place>>),
-    /// The local queue to which the node belongs.
-    LocalQueue(&'a NodeListener<'a>),
-}
+pub(crate) struct PlaceListener<'a>(&'a Mutex<Option<Place>>);
 
 impl Waiting {
     /// Waits until the request makes progress. Returns its new position in the queue, or the guard
@@ -178,10 +172,7 @@ impl fmt::Debug for Waiting {
 
 impl PlaceListener<'_> {
     pub(super) fn report(self, place: &Place) {
-        match self {
-            Self::Stream(slot) => *lock(slot) = Some(place.clone()),
-            Self::LocalQueue(listener) => listener.report(place),
-        }
+        *lock(self.0) = Some(place.clone());
     }
 }
 
@@ -191,7 +182,7 @@ async fn acquire_and_report(
     limits: QueueLimits,
     slot: &Mutex<Option<Place>>,
 ) -> Result<Guard, LockError> {
-    let listener = PlaceListener::Stream(slot);
+    let listener = PlaceListener(slot);
     let acquiring = pin!(async {
         let mut attempts = Attempts::new(&queue)?;
         loop {

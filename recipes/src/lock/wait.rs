@@ -120,8 +120,8 @@ where
         Err(_elapsed) => false,
     };
 
-    // A request can also end without asking the servers: between two sessions, or in a local queue.
-    // So only a connected client knows that the lock was busy.
+    // A request can also end without asking the servers, for example between two sessions. So
+    // only a connected client knows that the lock was busy.
     let path = lock.settings().path();
     let outage = match lock.sessions().client().state() {
         State::Connected if gave_up_in_time => return Err(LockError::timeout(path, timeout)),

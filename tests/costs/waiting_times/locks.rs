@@ -46,12 +46,6 @@ fn mutex_is_granted_promptly() {
 }
 
 #[test]
-fn mutex_with_a_local_queue_is_granted_promptly() {
-    let open = |supervisor: &Supervisor| mutex(supervisor).with_local_queue();
-    check(scenario("local queue", 2, 3, 15), open, |lock, _| lock.lock());
-}
-
-#[test]
 fn strict_mutex_with_a_lock_delay_is_granted_promptly() {
     let open = |supervisor: &Supervisor| {
         mutex(supervisor).with_options(LockOptions::new().strict()).with_lock_delay(5 * SECOND)

@@ -10,7 +10,7 @@ use znode_recipes::{
     Layout, LeaderLatch, LeaderSelector, LockOptions, Mutex, ReadWriteLock, Semaphore,
 };
 
-use super::{LOCAL_QUEUE, Others};
+use super::{MANY_TASKS, Others};
 
 /// The connection to the referee.
 struct RefereeConnection {
@@ -53,9 +53,8 @@ pub(crate) async fn contend(
     let options = LockOptions::new().layout(layout);
     let mut connection = RefereeConnection::to(&referee).await;
     match (others, recipe) {
-        (_, "mutex" | LOCAL_QUEUE) => {
+        (_, "mutex" | MANY_TASKS) => {
             let mutex = Mutex::new(&client, path).with_options(options);
-            let mutex = if recipe == LOCAL_QUEUE { mutex.with_local_queue() } else { mutex };
             loop {
                 let guard = mutex.lock().await.unwrap();
                 connection.turn("alone", guard.token()).await;

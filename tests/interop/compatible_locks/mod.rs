@@ -21,10 +21,10 @@ use referee::Referee;
 /// The number of contenders of each implementation for each recipe.
 const CONTENDERS: usize = 2;
 
-/// The recipe of our contenders that have a local queue. The others use their plain mutex beside it.
-const LOCAL_QUEUE: &str = "local-queue";
+/// The recipe of our contenders that share a session. All contenders use the mutex.
+const MANY_TASKS: &str = "many-tasks";
 
-/// The number of our contenders that share one local queue: more than it has nodes.
+/// The number of our contenders that share one session.
 const CALLERS: usize = 6;
 
 /// The time between two faults.
@@ -52,7 +52,7 @@ fn start(others: Others, connect: &str, recipe: &str, path: &str, referee: &str)
             command
         }
     };
-    let recipe = if recipe == LOCAL_QUEUE { "mutex" } else { recipe };
+    let recipe = if recipe == MANY_TASKS { "mutex" } else { recipe };
     command.args([connect, recipe, path, referee]);
     command.stdin(Stdio::piped()).kill_on_drop(true).spawn().unwrap()
 }
@@ -79,7 +79,7 @@ async fn contend_with(others: Others, recipes: &[&'static str]) {
     for i in 0..CONTENDERS * recipes.len() {
         let client = soon(cluster.connect()).await.unwrap();
         let recipe = recipes[i % recipes.len()];
-        for _ in 0..if recipe == LOCAL_QUEUE { CALLERS } else { 1 } {
+        for _ in 0..if recipe == MANY_TASKS { CALLERS } else { 1 } {
             ours.push(spawn(contend(
                 client.clone(),
                 others,
@@ -130,8 +130,8 @@ async fn our_mutex_and_curators_mutex_are_never_held_at_the_same_time() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs Curator"]
-async fn our_local_queues_and_curators_mutex_take_turns() {
-    contend_with(Others::Curator, &[LOCAL_QUEUE]).await;
+async fn our_many_tasks_and_curators_mutex_take_turns() {
+    contend_with(Others::Curator, &[MANY_TASKS]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -160,8 +160,8 @@ async fn our_mutex_and_kazoos_lock_are_never_held_at_the_same_time() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs kazoo"]
-async fn our_local_queues_and_kazoos_lock_take_turns() {
-    contend_with(Others::Kazoo, &[LOCAL_QUEUE, "mutex"]).await;
+async fn our_many_tasks_and_kazoos_lock_take_turns() {
+    contend_with(Others::Kazoo, &[MANY_TASKS, "mutex"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -78,9 +78,8 @@ async fn our_mutex_and_that_of_a_release_keep_a_number_exact() {
     while let Some(path) = fixture.next_path() {
         fixture.create_parent(&path).await;
         let mut workers = [fixture.worker(Others::Released, "locked", &path).await];
-        let (plain, hot) = (fixture.connect().await, fixture.connect().await);
-        let local_queue = Mutex::new(&hot, &path).with_local_queue();
-        let ours = [(&plain, Mutex::new(&plain, &path)), (&hot, local_queue)];
+        let clients = [fixture.connect().await, fixture.connect().await];
+        let ours = clients.each_ref().map(|client| (client, Mutex::new(client, &path)));
         let add = async |(client, mutex): &(&Client, Mutex)| {
             let guard = mutex.lock().await.unwrap();
             let sum = Counter::<i64>::new(client, &path).get().await.unwrap() + 1;

@@ -34,21 +34,17 @@ async fn strict_lock_queues_again_if_its_node_is_deleted_before_the_first_renewa
     race.other.ensure_path(LOCK, Parents::Persistent).await.unwrap();
     let mutex = Mutex::new(&race.client, LOCK).with_options(strict());
 
-    for mutex in [mutex.clone(), mutex.with_local_queue()] {
-        let deletion =
-            race.wire.before(OpCode::Multi, 1, async || delete_newest(&race, LOCK).await);
-        let (guard, ()) = tokio::join!(soon(mutex.lock()), deletion);
-        let guard = guard.unwrap();
-        assert!(race.other.exists(guard.path()).await.unwrap().is_some());
-        guard.release().await.unwrap();
-    }
+    let deletion = race.wire.before(OpCode::Multi, 1, async || delete_newest(&race, LOCK).await);
+    let (guard, ()) = tokio::join!(soon(mutex.lock()), deletion);
+    let guard = guard.unwrap();
+    assert!(race.other.exists(guard.path()).await.unwrap().is_some());
 }
 
 #[tokio::test(start_paused = true)]
-async fn local_queue_replaces_a_waiting_node_that_was_deleted() {
+async fn mutex_replaces_a_waiting_node_that_was_deleted() {
     let race = Race::start().await;
     let holder = Mutex::new(&race.other, LOCK).lock().await.unwrap();
-    let mut waiter = spawn(Mutex::new(&race.client, LOCK).with_local_queue().lock());
+    let mut waiter = spawn(Mutex::new(&race.client, LOCK).lock());
     assert_waits(&mut waiter).await;
 
     delete_newest(&race, LOCK).await;

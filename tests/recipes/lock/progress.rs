@@ -258,9 +258,9 @@ async fn timeout_without_a_session_names_its_cause() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_timeout_in_a_local_queue_names_a_silent_server() {
+async fn each_timeout_of_many_tasks_names_a_silent_server() {
     let server = TestingServer::start().await.unwrap();
-    let mutex = Mutex::new(&server.connect().await.unwrap(), LOCK).with_local_queue();
+    let mutex = Mutex::new(&server.connect().await.unwrap(), LOCK);
     server.delay_replies(5 * SECOND);
     for ended in join_all((0..9).map(|_| mutex.lock_within(SECOND))).await {
         assert_timeout_of_an_outage(ended.unwrap_err(), "reply too late");
@@ -269,9 +269,9 @@ async fn each_timeout_in_a_local_queue_names_a_silent_server() {
 
 /// The callers have seen a holder, but it may have released the lock since.
 #[tokio::test(start_paused = true)]
-async fn each_timeout_in_a_local_queue_names_a_lost_connection() {
+async fn each_timeout_of_many_tasks_names_a_lost_connection() {
     let server = TestingServer::start().await.unwrap();
-    let mutex = Mutex::new(&server.connect().await.unwrap(), LOCK).with_local_queue();
+    let mutex = Mutex::new(&server.connect().await.unwrap(), LOCK);
     let _held = mutex.lock().await.unwrap();
     let calls = [(); 9].map(|()| spawn(mutex.lock_within(2 * SECOND)));
     pass(SECOND).await;

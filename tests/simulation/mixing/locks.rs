@@ -12,7 +12,7 @@ use znode_recipes::{
 };
 use znode_tests::support::in_time;
 
-use super::calls::{WorkRecord, poll_once};
+use super::calls::WorkRecord;
 use super::exemptions::Exemption;
 use super::handles::new_handle;
 use super::holders::{Access, Grant, Holder};
@@ -48,7 +48,7 @@ enum ReadOrWrite {
 }
 
 pub(super) async fn mutex(process: &Process) -> Option<()> {
-    let callers = if process.profile.has_local_queue { process.pick(&[1, 2, 6]) } else { 1 };
+    let callers = if process.profile.has_many_callers { process.pick(&[1, 2, 6]) } else { 1 };
     let results = join_all((0..callers).map(|_| use_mutex(process))).await;
     results.into_iter().collect()
 }
@@ -56,7 +56,7 @@ pub(super) async fn mutex(process: &Process) -> Option<()> {
 async fn use_mutex(process: &Process) -> Option<()> {
     let mutex = cached_mutex(process);
     let guard = match process.draw_timeout() {
-        None => process.acquire(lock_behind_parked_request(process, &mutex)).await?,
+        None => process.acquire(mutex.lock()).await?,
         Some(Duration::ZERO) => process.lock_call(mutex.try_lock()).await??,
         Some(timeout) => process.acquire(in_time(mutex.lock_within(timeout))).await??,
     };
@@ -66,23 +66,6 @@ async fn use_mutex(process: &Process) -> Option<()> {
 
     let nodes = node_paths(process, [&guard]);
     release(process, nodes, guard.release()).await
-}
-
-/// Waits for the mutex, sometimes behind another request that is polled only once.
-///
-/// Promise (polling): in a local queue, an older request that is never polled again does not block
-/// this one.
-async fn lock_behind_parked_request(process: &Process, mutex: &Mutex) -> Result<Guard, LockError> {
-    let profile = &process.profile;
-    let mut parked = Box::pin(mutex.lock());
-    // A request that needs round trips to make its guard may keep the lock that it has asked for.
-    let may_keep_lock = profile.is_strict || process.run.swarm.has_lock_delay;
-    if process.sometimes(profile.parks && profile.has_local_queue && !may_keep_lock)
-        && let Some(result) = poll_once(&mut parked)
-    {
-        return result;
-    }
-    mutex.lock().await
 }
 
 /// Gets a read or a write lock, and upgrades and downgrades it a random number of times.
@@ -225,8 +208,7 @@ pub(super) fn shared_semaphore(
 
 /// Gives a mutex the options of a process.
 pub(super) fn configure_mutex(process: &Process, mutex: Mutex) -> Mutex {
-    let mutex = mutex.with_options(process.lock_options());
-    if process.profile.has_local_queue { mutex.with_local_queue() } else { mutex }
+    mutex.with_options(process.lock_options())
 }
 
 fn cached_mutex(process: &Process) -> Mutex {

@@ -183,8 +183,8 @@ pub(super) struct Profile {
     pub(super) cancels: bool,
     /// Leaves futures unpolled for some time, at any await.
     pub(super) parks: bool,
-    /// Gives its mutexes a local queue, and uses it from several tasks.
-    pub(super) has_local_queue: bool,
+    /// Uses its mutex from several tasks.
+    pub(super) has_many_callers: bool,
     /// Uses the methods that have a timeout or do not wait, and aborts its two-phase commits.
     pub(super) gives_up: bool,
     /// Drops handles instead of releasing them, and removes items instead of working on them.
@@ -390,7 +390,7 @@ impl Profile {
             idle_max: Duration::from_millis(*random.pick(&[500, 2_000])),
             cancels: random.once_in(3),
             parks: random.once_in(3),
-            has_local_queue: random.once_in(2),
+            has_many_callers: random.once_in(2),
             gives_up: random.once_in(3),
             drops: random.once_in(3),
             observes: random.once_in(2),

@@ -52,8 +52,7 @@ pub(crate) enum LockKind {
     Election,
     /// The lock of a periodic job. It is no election, because nobody holds it between two periods.
     Job,
-    /// Has no metrics, because the call that it serves has them: the mutex of a semaphore, or the
-    /// nodes of a local queue.
+    /// Has no metrics, because the call that it serves has them: the mutex of a semaphore.
     Inner,
 }
 

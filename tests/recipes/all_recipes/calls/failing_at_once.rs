@@ -81,7 +81,6 @@ async fn spinning_calls_of_client(client: &Client, path: &str) -> Vec<&'static s
 
 async fn spinning_calls_of_recipes(zk: &Supervisor, path: &str) -> Vec<&'static str> {
     let mutex = Mutex::supervised(zk, path);
-    let local = mutex.clone().with_local_queue();
     let semaphore = Semaphore::supervised(zk, path, 1);
     let latch = LeaderLatch::supervised(zk, path);
     let selector = LeaderSelector::supervised(zk, path);
@@ -103,7 +102,6 @@ async fn spinning_calls_of_recipes(zk: &Supervisor, path: &str) -> Vec<&'static 
         mutex.lock_within(SECOND),
         mutex.participants(),
         mutex.revoke(),
-        local.lock(),
         MultiLock::new().mutex(&mutex).lock(),
         ReadWriteLock::supervised(zk, path).read(),
         semaphore.acquire(),

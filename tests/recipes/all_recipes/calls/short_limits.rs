@@ -34,13 +34,11 @@ async fn short_wait_gets_a_free_lock() {
     let server = slow_server().await;
     let client = server.connect().await.unwrap();
     let mutex = Mutex::new(&client, "/mutex");
-    let local = Mutex::new(&client, "/local").with_local_queue();
     let read_write = ReadWriteLock::new(&client, "/read-write");
     let both = MultiLock::new().mutex(&mutex).mutex(&Mutex::new(&client, "/second"));
 
     for limit in LIMITS {
         mutex.lock_within(limit).await.unwrap().release().await.unwrap();
-        local.lock_within(limit).await.unwrap().release().await.unwrap();
         read_write.read_within(limit).await.unwrap().release().await.unwrap();
         read_write.write_within(limit).await.unwrap().release().await.unwrap();
         both.lock_within(limit).await.unwrap().release().await.unwrap();

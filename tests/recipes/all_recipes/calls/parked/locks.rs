@@ -17,10 +17,6 @@ fn mutex(client: &Client, path: &str) -> Mutex {
     Mutex::new(client, path)
 }
 
-fn local_queue(client: &Client, path: &str) -> Mutex {
-    Mutex::new(client, path).with_local_queue()
-}
-
 fn read_write(client: &Client, path: &str) -> ReadWriteLock {
     ReadWriteLock::new(client, path)
 }
@@ -85,15 +81,6 @@ pub(super) async fn queue(scene: &Scene) -> Ended {
 pub(super) async fn lock_with_delay(scene: &Scene) -> Ended {
     let make = |client: &Client, path: &str| mutex(client, path).with_lock_delay(Duration::ZERO);
     scene.check(make, lock_once, lock_once).await
-}
-
-pub(super) async fn local_queue_beside_another_client(scene: &Scene) -> Ended {
-    scene.check(local_queue, lock_once, lock_once).await
-}
-
-pub(super) async fn local_queue_beside_a_clone(scene: &Scene) -> Ended {
-    let [ours, clone, _] = scene.handles(local_queue);
-    scene.beside(lock_once(&ours).boxed_local(), lock_once(&clone).boxed_local()).await
 }
 
 pub(super) async fn mutex_without_a_request(scene: &Scene) -> Ended {

@@ -18,9 +18,8 @@ fn erased<G: Send + 'static, E>(
     acquiring.map(|guard| Some(Box::new(guard.ok()?) as _)).boxed()
 }
 
-const LOCKS: [(&str, Acquire); 5] = [
+const LOCKS: [(&str, Acquire); 4] = [
     ("mutex", |client| erased(Mutex::new(client, "/lock").lock())),
-    ("mutex", |client| erased(Mutex::new(client, "/lock").with_local_queue().lock())),
     ("mutex", |client| erased(MultiLock::new().mutex(&Mutex::new(client, "/lock")).lock())),
     ("read_write", |client| erased(ReadWriteLock::new(client, "/lock").write())),
     ("semaphore", |client| erased(Semaphore::new(client, "/lock", 1).acquire())),
@@ -49,30 +48,6 @@ async fn long_wait_is_counted_and_logged_once_with_the_node_ahead() {
             ["waiters", "long_waiters", "wait_seconds_count", "wait_seconds_sum"].map(value);
         assert_eq!(figures, [0, 0, 2, 300], "{kind}");
     }
-}
-
-/// The local queue gets the lock once, and then waits behind another session.
-#[tokio::test(start_paused = true)]
-async fn long_wait_in_a_local_queue_names_the_node_ahead_of_its_oldest_node() {
-    let scene = Scene::start().await;
-    let (other, _) = scene.connect().await;
-    let (client, _) = scene.connect().await;
-    let theirs = Mutex::new(&other, "/lock");
-    let ours = Mutex::new(&client, "/lock").with_local_queue();
-    let held = theirs.lock().await.unwrap();
-    let _first = spawn(ours.lock().map(drop));
-    pass(1).await;
-    let next_holder = spawn(theirs.lock());
-    pass(1).await;
-    let _later = [(); 8].map(|()| spawn(ours.lock()));
-    pass(1).await;
-    drop(held);
-    let held = next_holder.await.unwrap().unwrap();
-
-    pass(60).await;
-    let lines = scene.lines("still waiting for a lock");
-    assert!(!lines.is_empty());
-    assert!(lines.iter().all(|line| line.contains(held.path())), "{lines:#?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,11 +1,12 @@
-//! A mutex with a local queue: its order, its costs, and callers that give up or are not polled.
+//! Many tasks of one session at a mutex: their order, and callers that fail, give up or are not
+//! polled.
 
 use std::cell::RefCell;
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::{join_all, try_join_all};
-use futures::{FutureExt, StreamExt, stream};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use znode::{Acl, Client, ConnectOptions, ErrorKind, Perms, Supervisor, Version};
 use znode_recipes::{Guard, LockError, LockErrorKind, LockOptions, Mutex};
 use znode_testing::{Fault, Simulation, World};
@@ -26,8 +27,8 @@ fn simulate(test: impl AsyncFn(World, Client, Client)) {
     });
 }
 
-fn local(client: &Client) -> Mutex {
-    Mutex::new(client, LOCK).with_local_queue()
+fn mutex(client: &Client) -> Mutex {
+    Mutex::new(client, LOCK)
 }
 
 /// Returns a request that was polled once.
@@ -48,7 +49,7 @@ fn callers_are_granted_in_their_order_each_with_its_own_token() {
     simulate(async |_, ours, theirs| {
         let grants = RefCell::new(Vec::new());
         let call = async |number| {
-            let guard = local(&ours).lock().await?;
+            let guard = mutex(&ours).lock().await?;
             grants.borrow_mut().push((number, guard.token()));
             guard.release().await
         };
@@ -60,57 +61,22 @@ fn callers_are_granted_in_their_order_each_with_its_own_token() {
 }
 
 #[test]
-fn nodes_follow_the_number_of_callers_up_to_four() {
-    simulate(async |world, ours, theirs| {
-        let _held = Mutex::new(&theirs, LOCK).lock().await.unwrap();
-        let mut callers: Vec<_> = (0..50).map(|_| parked(&local(&ours))).collect();
-        let (before, requests) = (nodes(&theirs).await, world.requests(0));
-        assert_eq!(before.len(), 5);
-        callers.drain(..46);
-        assert_eq!(nodes(&theirs).await, before);
-        assert_eq!(world.requests(0), requests, "callers that give up cost nothing");
-        while callers.pop().is_some() {
-            assert_eq!(nodes(&theirs).await, before[..=callers.len()]);
-        }
-    });
-}
-
-#[test]
-fn handles_with_other_settings_share_no_nodes() {
+fn cancelled_callers_take_only_their_own_nodes_away() {
     simulate(async |_, ours, theirs| {
-        let _held = Mutex::new(&theirs, LOCK).lock().await.unwrap();
-        let readable = ours.with_default_acl(vec![Acl::read_only()]);
-        let handles = [
-            local(&ours),
-            local(&ours.with_deadline(ROUND_TRIP)),
-            local(&readable),
-            Mutex::new(&ours.with_chroot(LOCK).unwrap(), "/").with_local_queue(),
-            local(&ours).with_options(LockOptions::new().data("name")),
-            local(&ours).with_lock_delay(ROUND_TRIP),
-        ];
-        let _callers: Vec<_> = handles.iter().cycle().take(60).map(parked).collect();
-        assert_eq!(nodes(&theirs).await.len(), 1 + 5 * 4);
-    });
-}
+        let held = mutex(&theirs).lock().await.unwrap();
+        let mut callers: Vec<_> = (0..20).map(|_| parked(&mutex(&ours))).collect();
+        let before = nodes(&theirs).await;
+        assert_eq!(before.len(), 21);
 
-#[test]
-fn overloaded_lock_changes_hands_with_few_requests() {
-    simulate(async |world, ours, _| {
-        let (end, requests) = (world.elapsed() + 50 * ROUND_TRIP, world.requests(0));
-        let work = async |_| {
-            let mut grants = 0;
-            while world.elapsed() < end {
-                let acquired = in_time(local(&ours).lock_within(5 * ROUND_TRIP)).await;
-                if let Some(guard) = acquired.unwrap() {
-                    guard.release().await.unwrap();
-                    grants += 1;
-                }
-            }
-            grants
-        };
-        let grants: u64 = join_all((0..200).map(work)).await.into_iter().sum();
-        let requests = world.requests(0) - requests;
-        assert!(grants >= 20 && requests <= 6 * grants, "{grants} grants, {requests} requests");
+        callers.drain(..16);
+        callers.pop();
+        assert_eq!(nodes(&theirs).await[1..], before[17..20]);
+
+        held.release().await.unwrap();
+        for (caller, node) in callers.into_iter().zip(&before[17..]) {
+            assert_eq!(caller.await.unwrap().path(), node);
+        }
+        assert_eq!(nodes(&theirs).await.len(), 0);
     });
 }
 
@@ -121,7 +87,7 @@ fn free_lock_is_granted_with_any_limit_in_one_round_trip() {
             for callers in [1, 9] {
                 let began = world.elapsed();
                 let mut calls: Vec<_> =
-                    (0..callers).map(|_| local(&ours).lock_within(limit).boxed()).collect();
+                    (0..callers).map(|_| mutex(&ours).lock_within(limit).boxed()).collect();
                 calls.iter_mut().for_each(|call| assert!(is_pending(call)));
                 let guard = calls.remove(0).await.unwrap();
                 assert!(world.elapsed() - began < 2 * ROUND_TRIP, "{limit:?}");
@@ -137,7 +103,7 @@ fn held_lock_fails_each_timed_caller_and_leaves_no_node() {
     simulate(async |world, ours, theirs| {
         let _held = Mutex::new(&theirs, LOCK).lock().await.unwrap();
         let began = world.elapsed();
-        for failed in join_all((0..9).map(|_| local(&ours).lock_within(MILLISECOND))).await {
+        for failed in join_all((0..9).map(|_| mutex(&ours).lock_within(MILLISECOND))).await {
             assert_eq!(failed.unwrap_err().kind(), LockErrorKind::Timeout);
         }
         assert!(world.elapsed() - began < 6 * ROUND_TRIP);
@@ -156,7 +122,7 @@ fn sessions_with_one_impatient_caller_each_do_not_leave_the_lock_free() {
         }
         let call = async |number: u32| {
             sleep(number * ROUND_TRIP / 2).await; // virtual: the clock is paused
-            let mutex = local(&clients[number as usize % clients.len()]);
+            let mutex = mutex(&clients[number as usize % clients.len()]);
             in_time(mutex.lock_within(MILLISECOND)).await.unwrap().is_some()
         };
         assert!(join_all((0..80).map(call)).await[30..60].contains(&true));
@@ -164,50 +130,39 @@ fn sessions_with_one_impatient_caller_each_do_not_leave_the_lock_free() {
 }
 
 #[test]
-fn loop_over_a_buffered_stream_can_take_the_lock_itself() {
-    simulate(async |_, ours, _| {
-        let once = async |_| drop(local(&ours).lock().await.unwrap());
-        let rounds = stream::iter(0..20).map(once).buffered(8).then(|()| once(0)).count();
-        assert_eq!(timeout(500 * ROUND_TRIP, rounds).await, Ok(20));
-    });
-}
+fn callers_that_are_not_polled_keep_their_places_and_block_no_earlier_one() {
+    simulate(async |_, ours, theirs| {
+        let held = mutex(&theirs).lock().await.unwrap();
+        let first = parked(&mutex(&ours));
+        let mut later: Vec<_> = (0..9).map(|_| parked(&mutex(&ours))).collect();
+        assert_eq!(nodes(&theirs).await.len(), 11);
 
-#[test]
-fn parked_callers_delay_the_others_once_and_keep_their_places() {
-    simulate(async |world, ours, _| {
-        let mut callers: Vec<_> = (0..100).map(|_| parked(&local(&ours))).collect();
-        let began = world.elapsed();
-        local(&ours).lock().await.unwrap().release().await.unwrap();
-        let guard = local(&ours).lock().await.unwrap();
-        assert!(world.elapsed() - began < 10 * ROUND_TRIP);
-        let mut newest = parked(&local(&ours));
-        assert!(is_pending(&mut callers[0]));
-        drop(guard);
-        sleep(4 * ROUND_TRIP).await; // virtual: the clock is paused
-        assert!(is_pending(&mut newest));
-        drop(callers.remove(0).now_or_never().unwrap().unwrap());
+        held.release().await.unwrap();
+        first.await.unwrap().release().await.unwrap();
+        let newest = in_time(mutex(&ours).lock_within(9 * ROUND_TRIP)).await;
+        assert!(newest.unwrap().is_none());
+        later.remove(0).await.unwrap().release().await.unwrap();
     });
 }
 
 #[test]
 fn untaken_node_that_an_operator_has_deleted_grants_nothing() {
     simulate(async |_, ours, theirs| {
-        let _parked = parked(&local(&ours));
+        let _parked = parked(&mutex(&ours));
         let untaken = nodes(&theirs).await.remove(0);
-        let waiting = parked(&Mutex::new(&theirs, LOCK));
+        let waiting = parked(&mutex(&theirs));
         theirs.delete(&untaken, Version::ANY).await.unwrap();
         let _held = waiting.await.unwrap();
-        assert_eq!(nodes(&theirs).await.len(), 2);
-        assert!(in_time(local(&ours).lock_within(9 * ROUND_TRIP)).await.unwrap().is_none());
+        assert!(in_time(mutex(&ours).lock_within(9 * ROUND_TRIP)).await.unwrap().is_none());
     });
 }
 
 #[test]
 fn untaken_node_leaves_the_record_of_a_dead_holder() {
     simulate(async |world, ours, theirs| {
-        let dead = local(&theirs).with_lock_delay(ROUND_TRIP).lock().await.unwrap();
+        let dead = mutex(&theirs).with_lock_delay(ROUND_TRIP).lock().await.unwrap();
         world.apply(Fault::Expire(1)).await;
-        let mutex = local(&ours).with_lock_delay(ROUND_TRIP);
+        let mutex = mutex(&ours).with_lock_delay(ROUND_TRIP);
         let caller = parked(&mutex);
         assert_eq!(nodes(&ours).await.len(), 1);
         drop(caller);
@@ -219,7 +174,7 @@ fn untaken_node_leaves_the_record_of_a_dead_holder() {
 #[test]
 fn strict_guard_of_a_node_that_has_waited_has_a_deadline() {
     simulate(async |_, ours, _| {
-        let caller = parked(&local(&ours).with_options(LockOptions::new().strict()));
+        let caller = parked(&mutex(&ours).with_options(LockOptions::new().strict()));
         sleep(3 * ours.session_timeout()).await; // virtual: the clock is paused
         assert!(caller.await.unwrap().run(sleep(ROUND_TRIP)).await.is_ok());
     });
@@ -229,8 +184,8 @@ fn strict_guard_of_a_node_that_has_waited_has_a_deadline() {
 fn end_of_the_session_reaches_each_caller() {
     simulate(async |world, ours, _| {
         // The first node is granted, but not taken.
-        let callers: Vec<_> = (0..50).map(|_| parked(&local(&ours))).collect();
-        assert_eq!(nodes(&ours).await.len(), 4);
+        let callers: Vec<_> = (0..20).map(|_| parked(&mutex(&ours))).collect();
+        assert_eq!(nodes(&ours).await.len(), 20);
         world.apply(Fault::Expire(0)).await;
         znode_tests::support::state_is(&ours, znode::State::Expired).await;
         for ended in join_all(callers).await {
@@ -244,7 +199,7 @@ fn supervised_callers_go_on_in_the_next_session() {
     simulate(async |world, _, theirs| {
         let options = world.linked(ConnectOptions::new());
         let supervisor = Supervisor::connect(options, &world.cluster().connect_string()).await;
-        let mutex = Mutex::supervised(&supervisor.unwrap(), LOCK).with_local_queue();
+        let mutex = Mutex::supervised(&supervisor.unwrap(), LOCK);
         let held = Mutex::new(&theirs, LOCK).lock().await.unwrap();
         let callers = try_join_all((0..9).map(async |_| mutex.lock().await?.release().await));
         let expire = async {
@@ -263,24 +218,23 @@ fn refusal_reaches_each_caller_and_is_not_remembered() {
         let acl = |perms| [Acl::new(perms, "world", "anyone").unwrap()];
         let allow = |perms| theirs.set_acl(LOCK, &acl(perms), Version::ANY);
         allow(Perms::READ | Perms::ADMIN).await.unwrap();
-        let _parked = parked(&local(&ours));
-        for refused in join_all((0..9).map(|_| local(&ours).lock())).await {
+        let _parked = parked(&mutex(&ours));
+        for refused in join_all((0..9).map(|_| mutex(&ours).lock())).await {
             assert_eq!(refused.unwrap_err().client_error().unwrap().kind(), ErrorKind::NoAuth);
         }
         allow(Perms::ALL).await.unwrap();
-        local(&ours).lock().await.unwrap().release().await.unwrap();
-        let invalid = Mutex::new(&ours, "lock").with_local_queue().lock().await;
+        mutex(&ours).lock().await.unwrap().release().await.unwrap();
+        let invalid = Mutex::new(&ours, "lock").lock().await;
         assert_eq!(invalid.unwrap_err().kind(), LockErrorKind::InvalidPath);
     });
 }
 
-/// The servers refuse only four nodes in each round trip, so most limits pass before that.
 #[test]
 fn refusal_reaches_each_timed_caller() {
     simulate(async |_, ours, theirs| {
         theirs.set_acl(LOCK, &[Acl::read_only()], Version::ANY).await.unwrap();
         for limit in [MILLISECOND, 3 * ROUND_TRIP] {
-            for refused in join_all((0..50).map(|_| local(&ours).lock_within(limit))).await {
+            for refused in join_all((0..50).map(|_| mutex(&ours).lock_within(limit))).await {
                 let error = refused.unwrap_err();
                 let cause = error.client_error().map(znode::Error::kind);
                 assert_eq!(cause, Some(ErrorKind::NoAuth), "{error}");
@@ -290,30 +244,11 @@ fn refusal_reaches_each_timed_caller() {
 }
 
 #[test]
-fn timed_callers_cost_nothing_again_after_a_refusal_has_passed() {
-    simulate(async |world, ours, theirs| {
-        let _held = Mutex::new(&theirs, LOCK).lock().await.unwrap();
-        let acl = |perms| [Acl::new(perms, "world", "anyone").unwrap()];
-        let _oldest = parked(&local(&ours));
-        assert_eq!(nodes(&theirs).await.len(), 2);
-        theirs.set_acl(LOCK, &acl(Perms::READ | Perms::ADMIN), Version::ANY).await.unwrap();
-        local(&ours).lock().await.unwrap_err();
-        theirs.set_acl(LOCK, &acl(Perms::ALL), Version::ANY).await.unwrap();
-        let _later = [(); 3].map(|()| parked(&local(&ours)));
-        assert_eq!(nodes(&theirs).await.len(), 5);
-
-        let requests = world.requests(0);
-        assert!(in_time(local(&ours).lock_within(ROUND_TRIP)).await.unwrap().is_none());
-        assert_eq!(world.requests(0), requests);
-    });
-}
-
-#[test]
 fn end_of_the_runtime_reaches_each_caller() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let (_server, _held, callers) = runtime.block_on(async {
         let server = znode_testing::TestingServer::start().await.unwrap();
-        let mutex = local(&server.connect().await.unwrap());
+        let mutex = mutex(&server.connect().await.unwrap());
         let held = mutex.lock().await.unwrap();
         (server, held, (0..9).map(|_| parked(&mutex)).collect::<Vec<_>>())
     });
