@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use znode::Client;
 use znode_examples::{Cable, Ensemble, Error, Timeline};
-use znode_recipes::{Barrier, CountdownLatch, DoubleBarrier};
+use znode_recipes::{Barrier, CountdownLatch, DoubleBarrier, RecipeErrorKind};
 
 const MEMBERS: usize = 5;
 const ROUNDS: usize = 3;
@@ -37,11 +37,12 @@ async fn main() -> Result<(), Error> {
     // No other client has arrived yet. This one gives up, and is not counted later.
     let impatient = DoubleBarrier::new(&coordinator, "/steps", u32::try_from(MEMBERS)?)?;
     // The limit also applies to the deletion of its node, so it has to allow for a slow server.
-    if impatient.enter_timeout(Duration::from_secs(1)).await?.is_none() {
-        timeline.say(
-            "coordinator",
-            format!("gives up; {} members are waiting", impatient.members().await?),
-        );
+    match impatient.enter_within(Duration::from_secs(1)).await {
+        Err(error) if error.kind() == RecipeErrorKind::Timeout => {
+            let waiting = impatient.members().await?;
+            timeline.say("coordinator", format!("gives up; {waiting} members are waiting"));
+        }
+        entered => entered?.leave().await?,
     }
     let counts = Arc::new(Counts::default());
     let mut members = JoinSet::new();

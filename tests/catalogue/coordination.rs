@@ -9,27 +9,26 @@ use znode_recipes::{
 };
 
 use super::{Begun, MOMENT, TTL, finish_with, keep};
-use crate::support::GUARD;
+use crate::support::{GUARD, in_time};
 
 pub(super) async fn barrier(client: Client, path: String) -> Begun {
     let barrier = Barrier::new(&client, path);
     barrier.close().await?;
-    assert!(!barrier.wait_timeout(MOMENT).await?);
+    assert!(in_time(barrier.wait_within(MOMENT)).await?.is_none());
     tokio::try_join!(barrier.wait(), barrier.open())?;
     keep(barrier)
 }
 
 pub(super) async fn double_barrier(client: Client, path: String) -> Begun {
     let barrier = DoubleBarrier::new(&client, path, 1)?;
-    assert!(barrier.enter_timeout(GUARD).await?.unwrap().leave_timeout(GUARD).await?);
+    barrier.enter_within(GUARD).await?.leave_within(GUARD).await?;
     let inside = barrier.enter().await?;
     finish_with(async { inside.leave().await })
 }
 
 pub(super) async fn countdown_latch(client: Client, path: String) -> Begun {
     let latch = CountdownLatch::new(&client, path, 1)?;
-    let (is_open, _) = tokio::try_join!(latch.wait_timeout(GUARD), latch.count_down())?;
-    assert!(is_open);
+    tokio::try_join!(latch.wait_within(GUARD), latch.count_down())?;
     latch.reset().await?;
     keep(latch)
 }

@@ -11,7 +11,7 @@ use znode_recipes::{
 };
 
 use super::{Begun, MOMENT, finish_with, keep};
-use crate::support::{GUARD, in_time, run_one_period};
+use crate::support::{GUARD, if_free, in_time, run_one_period};
 
 /// Requests a lock in another task. Debug builds warn if a task requests a lock that it holds.
 async fn in_task<T: Send + 'static>(
@@ -23,17 +23,17 @@ async fn in_task<T: Send + 'static>(
 
 pub(super) async fn mutex(client: Client, path: String) -> Begun {
     let mutex = Mutex::new(&client, path);
-    let first = in_task(&client, mutex.try_lock()).await?.expect("the lock is free");
+    let first = in_task(&client, mutex.try_lock()).await?;
     first.renew().await?;
     assert!(first.sequencer().verify(&client).await?);
-    assert!(mutex.try_lock().await?.is_none());
+    assert!(if_free(mutex.try_lock()).await?.is_none());
     let (second, ()) = tokio::try_join!(mutex.lock(), async { first.release().await })?;
     finish_with(async { second.release().await })
 }
 
 pub(super) async fn strict_mutex(client: Client, path: String) -> Begun {
     let mutex = Mutex::new(&client, path).with_options(LockOptions::new().strict());
-    mutex.try_lock().await?.expect("the lock is free").release().await?;
+    mutex.try_lock().await?.release().await?;
     let guard = in_task(&client, mutex.lock_within(GUARD)).await?;
     assert!(in_time(mutex.lock_within(MOMENT)).await?.is_none());
     let lost = guard.lost();
@@ -96,7 +96,7 @@ pub(super) async fn semaphore(client: Client, path: String) -> Begun {
 pub(super) async fn shared_limit(client: Client, path: String) -> Begun {
     let semaphore = Semaphore::with_shared_limit(&client, &path, format!("{path}-limit"), 3);
     let two = semaphore.acquire_many(2).await?;
-    assert!(semaphore.try_acquire_many(2).await?.is_none());
+    assert!(if_free(semaphore.try_acquire_many(2)).await?.is_none());
     let one = semaphore.acquire().await?;
     two.release().await?;
     finish_with(async { one.release().await })

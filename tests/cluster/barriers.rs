@@ -2,6 +2,7 @@
 
 use futures::future::try_join;
 use znode_recipes::DoubleBarrier;
+use znode_tests::support::in_time;
 
 use super::*;
 
@@ -18,5 +19,5 @@ async fn member_on_a_lagging_server_waits_for_a_member_that_has_just_entered() {
     cluster.slow_link(leader, follower, Duration::from_millis(100));
     let _third = barriers[2].enter().await.unwrap();
     drop(second);
-    assert!(!lagging.leave_timeout(Duration::from_secs(5)).await.unwrap());
+    assert!(in_time(lagging.leave_within(Duration::from_secs(5))).await.unwrap().is_none());
 }

@@ -16,7 +16,7 @@ use znode_recipes::{
     Upgrade, Vote,
 };
 use znode_tests::catalogue::assert_covers;
-use znode_tests::support::run_one_period;
+use znode_tests::support::{if_free, run_one_period};
 
 use crate::meter::{Meter, simulate};
 use crate::{MINUTE, PATH, documented};
@@ -117,7 +117,9 @@ fn check_locks(table: &mut Table) {
     table.check("Mutex", mutex, lock_and_release);
     table.check("Mutex", mutex, async |calls, mutex| {
         let _holder = Mutex::new(&calls.meter.other, PATH).lock().await.unwrap();
-        assert!(calls.count("`try_lock` of a held lock", mutex.try_lock()).await.is_none());
+        assert!(
+            calls.count("`try_lock` of a held lock", if_free(mutex.try_lock())).await.is_none()
+        );
     });
     table.check(
         "strict",

@@ -9,12 +9,12 @@ use futures::FutureExt;
 use futures::future::join_all;
 use znode::proto::OpCode;
 use znode::{
-    Acl, Client, ConnectOptions, CreateMode, ErrorKind, Op, Parents, Perms, State, Supervisor,
-    Version,
+    Acl, Client, ConnectOptions, CreateMode, ErrorKind, Op, Outcome, Parents, Perms, State,
+    Supervisor, Version,
 };
 use znode_recipes::{Barrier, CountdownLatch, DoubleBarrier, Inside, Mutex, RecipeErrorKind};
 use znode_testing::TestingServer;
-use znode_tests::support::{Task, connect_wired, spawn};
+use znode_tests::support::{Task, connect_wired, in_time, spawn};
 
 use crate::fixture::{CUTS, Fixture, Wire, is_pending, reconnect, soon, state_is};
 use crate::race::{Race, assert_waits, until_idle};
@@ -56,6 +56,44 @@ async fn nothing_left(fixture: &Fixture, client: &Client) {
     .await;
 }
 
+/// So `barrier.wait_within(timeout).await?;` never goes on too early.
+#[tokio::test(start_paused = true)]
+async fn timeout_at_a_barrier_is_an_error() {
+    let Race { client, other, server: _server, .. } = Race::start().await;
+    let gate = Barrier::new(&client, GATE);
+    gate.close().await.unwrap();
+    let latch = CountdownLatch::new(&client, "/latch", 1).unwrap();
+    let (ours, theirs) = (double(&client, 2), double(&other, 2));
+    let alone = ours.enter_within(SHORT_WAIT).await.unwrap_err();
+    let (inside, _stays) = tokio::try_join!(ours.enter(), theirs.enter()).unwrap();
+
+    for (error, path, awaited) in [
+        (gate.wait_within(SHORT_WAIT).await.unwrap_err(), GATE, "the barrier to open"),
+        (latch.wait_within(SHORT_WAIT).await.unwrap_err(), "/latch", "the count to reach zero"),
+        (alone, DOUBLE, "enough members to enter"),
+        (inside.leave_within(SHORT_WAIT).await.unwrap_err(), DOUBLE, "all members to leave"),
+    ] {
+        assert_eq!((error.kind(), error.outcome()), (RecipeErrorKind::Timeout, Outcome::NotSent));
+        assert_eq!(error.to_string(), format!("{path:?}: timed out: waited 20ms for {awaited}"));
+        assert_eq!(std::io::Error::from(error).kind(), std::io::ErrorKind::TimedOut);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn timeout_of_a_member_that_may_have_let_the_others_enter_has_an_unknown_outcome() {
+    let Race { client, wire, other, server: _server } = Race::start().await;
+    let first = enter(&other, 2).await;
+    let barrier = double(&client, 2);
+
+    // The write of `ready` arrives, but its reply does not.
+    let written = wire.before(OpCode::Multi, 1, async || ());
+    let silence = written.map(|()| wire.hold_replies());
+    let (entered, ()) = tokio::join!(barrier.enter_within(Duration::from_secs(1)), silence);
+    let error = entered.unwrap_err();
+    assert_eq!((error.kind(), error.outcome()), (RecipeErrorKind::Timeout, Outcome::Unknown));
+    drop(soon(first).await.unwrap());
+}
+
 #[tokio::test]
 async fn clients_wait_at_a_closed_barrier_until_it_is_opened() {
     let fixture = Fixture::start().await;
@@ -68,8 +106,8 @@ async fn clients_wait_at_a_closed_barrier_until_it_is_opened() {
     }
     let waiters = [gate.clone(), theirs.clone()];
     let mut waiting: Vec<_> = waiters.map(|gate| spawn(async move { gate.wait().await })).into();
-    assert!(!soon(theirs.wait_timeout(SHORT_WAIT)).await.unwrap());
-    assert!(!soon(theirs.wait_timeout(Duration::ZERO)).await.unwrap());
+    assert!(soon(in_time(theirs.wait_within(SHORT_WAIT))).await.unwrap().is_none());
+    assert!(soon(in_time(theirs.wait_within(Duration::ZERO))).await.unwrap().is_none());
     // A change of the node's data wakes the waiting clients, but does not open the gate.
     soon(other.set_data(GATE, "x", Version::ANY)).await.unwrap();
     soon(other.sync("/")).await.unwrap();
@@ -80,7 +118,7 @@ async fn clients_wait_at_a_closed_barrier_until_it_is_opened() {
     for waited in soon(join_all(waiting)).await {
         waited.unwrap().unwrap();
     }
-    assert!(soon(theirs.wait_timeout(Duration::ZERO)).await.unwrap());
+    soon(theirs.wait_within(Duration::ZERO)).await.unwrap();
     assert!(fixture.watched().await.is_empty());
 }
 
@@ -201,7 +239,7 @@ async fn foreign_nodes_do_not_count_as_members_of_a_double_barrier() {
     soon(client.create_with_parents(&note, "", CreateMode::Persistent, Parents::Persistent))
         .await
         .unwrap();
-    let entering = barrier.enter_timeout(SHORT_WAIT);
+    let entering = in_time(barrier.enter_within(SHORT_WAIT));
     assert!(soon(entering).await.unwrap().is_none(), "a member entered alone");
     let (one, other) = soon(async { tokio::join!(barrier.enter(), barrier.enter()) }).await;
     let (one, other) = (one.unwrap(), other.unwrap());
@@ -350,14 +388,14 @@ async fn a_double_barrier_does_not_count_members_that_have_given_up() {
         if is_cut {
             wire.cut_before_reply(OpCode::Create2);
         }
-        assert!(soon(barrier.enter_timeout(SHORT_WAIT)).await.unwrap().is_none());
+        assert!(soon(in_time(barrier.enter_within(SHORT_WAIT))).await.unwrap().is_none());
         // The node is deleted before the client's next request, unless the connection was cut.
         if !is_cut {
             assert_eq!(soon(barrier.members()).await.unwrap(), 0);
         }
     }
     let other = fixture.connect().await;
-    assert!(soon(double(&other, 3).enter_timeout(SHORT_WAIT)).await.unwrap().is_none());
+    assert!(soon(in_time(double(&other, 3).enter_within(SHORT_WAIT))).await.unwrap().is_none());
     nothing_left(&fixture, &other).await;
 }
 
@@ -403,20 +441,22 @@ async fn dropped_enter_leaves_no_member_if_its_deletion_or_the_reply_is_lost() {
 /// The member gives up in each possible way, and tries again with a new handle.
 #[tokio::test(start_paused = true)]
 async fn member_does_not_pass_with_its_own_node_whose_deletion_is_delayed() {
-    for way in ["cancel", "enter_timeout", "drop", "leave_timeout"] {
+    for way in ["cancel", "enter_within", "drop", "leave_within"] {
         let Race { client, wire, other, server: _server } = Race::start().await;
         let barrier = double(&client, 2);
         wire.throttle_next(OpCode::Delete, 12);
         match way {
             "cancel" => assert_waits(&mut Box::pin(barrier.enter())).await,
-            "enter_timeout" => assert!(barrier.enter_timeout(SHORT_WAIT).await.unwrap().is_none()),
+            "enter_within" => {
+                assert!(in_time(barrier.enter_within(SHORT_WAIT)).await.unwrap().is_none());
+            }
             _ => {
                 let partner = double(&other, 2);
                 let (ours, theirs) = tokio::try_join!(barrier.enter(), partner.enter()).unwrap();
                 if way == "drop" {
                     drop(ours);
                 } else {
-                    assert!(!ours.leave_timeout(SHORT_WAIT).await.unwrap());
+                    assert!(in_time(ours.leave_within(SHORT_WAIT)).await.unwrap().is_none());
                 }
                 drop(theirs);
                 until_idle().await;
@@ -540,11 +580,11 @@ async fn a_leaving_member_does_not_wait_for_members_without_a_session() {
     fixture.end_session(&client, &wire).await;
     soon(leaving).await.unwrap().unwrap();
     assert!(soon(one.leave()).await.unwrap_err().is_session_over());
-    // `leave_timeout` returns after its timeout. A member that is dropped has left, too.
+    // `leave_within` returns after its timeout. A member that is dropped has left, too.
     let third = fixture.connect().await;
     let (two, three) = (enter(&other, 2).await, enter(&third, 2).await);
     let (two, three) = (soon(two).await.unwrap(), soon(three).await.unwrap());
-    assert!(!soon(two.leave_timeout(SHORT_WAIT)).await.unwrap());
+    assert!(soon(in_time(two.leave_within(SHORT_WAIT))).await.unwrap().is_none());
     drop(three);
     nothing_left(&fixture, &other).await;
 }
@@ -560,7 +600,7 @@ async fn member_that_has_left_early_waits_for_the_next_round() {
         if is_dropped {
             drop(early);
         } else {
-            assert!(!early.leave_timeout(SHORT_WAIT).await.unwrap());
+            assert!(in_time(early.leave_within(SHORT_WAIT)).await.unwrap().is_none());
         }
         let mut entering = Box::pin(quick.enter());
         let entered = tokio::time::timeout(SHORT_WAIT, &mut entering).await;
@@ -588,7 +628,7 @@ async fn member_that_enters_again_at_once_does_not_pass_with_one_that_is_still_e
         };
         let returns = async {
             drop(quick.enter().await.unwrap());
-            quick.enter_timeout(Duration::from_secs(1)).await.unwrap()
+            in_time(quick.enter_within(Duration::from_secs(1))).await.unwrap()
         };
         let (late, again) = tokio::join!(soon(stays), soon(returns));
         assert!(again.is_none(), "{path}: the member has passed the second round alone");
@@ -618,7 +658,7 @@ async fn member_of_a_deleted_barrier_does_not_open_the_next_one() {
             step().await;
             let _ = tokio::time::timeout(10 * SHORT_WAIT, slow).await;
         };
-        let (entered, ()) = tokio::join!(barrier.enter_timeout(20 * SHORT_WAIT), resumes);
+        let (entered, ()) = tokio::join!(in_time(barrier.enter_within(20 * SHORT_WAIT)), resumes);
         assert!(entered.unwrap().is_none(), "entered after {polls} polls of the slow member");
     }
 }
@@ -689,12 +729,12 @@ async fn a_countdown_latch_opens_exactly_when_the_count_is_zero() {
         soon(other.sync("/")).await.unwrap();
         assert!(is_pending(&mut waiting));
     }
-    assert!(!soon(theirs.wait_timeout(SHORT_WAIT)).await.unwrap());
+    assert!(soon(in_time(theirs.wait_within(SHORT_WAIT))).await.unwrap().is_none());
     assert_eq!(soon(theirs.count_down()).await.unwrap(), 0);
     soon(waiting).await.unwrap().unwrap();
     // The count does not go below zero.
     assert_eq!(soon(latch.count_down()).await.unwrap(), 0);
-    assert!(soon(latch.wait_timeout(Duration::ZERO)).await.unwrap());
+    soon(latch.wait_within(Duration::ZERO)).await.unwrap();
     assert_eq!(soon(latch.reset()).await.unwrap(), 0);
     assert_eq!(soon(theirs.count()).await.unwrap(), 3);
 }
@@ -775,7 +815,7 @@ async fn member_in_a_new_session_keeps_the_nodes_of_other_members() {
     let options = ConnectOptions::new().connector(server.connector());
     let supervisor = Supervisor::connect(options, &server.connect_string()).await.unwrap();
     let barrier = DoubleBarrier::supervised(&supervisor, DOUBLE, 2).unwrap();
-    assert!(barrier.enter_timeout(SHORT_WAIT).await.unwrap().is_none());
+    assert!(in_time(barrier.enter_within(SHORT_WAIT)).await.unwrap().is_none());
     let first = first_of_two(&server.connect().await.unwrap()).await;
 
     let generation = supervisor.generation();

@@ -22,7 +22,7 @@ use znode_recipes::{
     ShardedQueue, SimpleQueue, TtlNode, TwoPhaseCommit, UniqueIds,
 };
 use znode_testing::{InstanceSpec, TestingServer};
-use znode_tests::support::{after_all_releases, soon};
+use znode_tests::support::{after_all_releases, if_free, soon};
 
 /// Returns a copy of the stored directory, which the server may change.
 fn copy_of(revision: &str) -> TempDir {
@@ -239,8 +239,8 @@ async fn check_anchors(client: &Client) {
     assert_eq!(value.get().await.unwrap().as_deref(), Some(&b"kept"[..]));
     value.set("changed").await.unwrap();
     let semaphore = Semaphore::with_shared_limit(client, "/anchored/permits", "/anchored/limit", 1);
-    let two = semaphore.try_acquire_many(2).await.unwrap();
-    assert!(two.is_some() && semaphore.try_acquire().await.unwrap().is_none());
+    let two = if_free(semaphore.try_acquire_many(2)).await.unwrap();
+    assert!(two.is_some() && if_free(semaphore.try_acquire()).await.unwrap().is_none());
     for name in ["counter", "value", "limit"] {
         let anchor = client.exists(&format!("/anchored/{name}/znode-anchor")).await.unwrap();
         assert!(anchor.is_some(), "{name}");
@@ -433,8 +433,8 @@ async fn check_values(client: &Client) {
 async fn check_coordination(client: &Client) {
     // The stored limit of five permits is used, and not the limit that is passed here.
     let semaphore = Semaphore::with_shared_limit(client, "/permits", "/permit-count", 1);
-    let five = semaphore.try_acquire_many(5).await.unwrap();
-    assert!(five.is_some() && semaphore.try_acquire().await.unwrap().is_none());
+    let five = if_free(semaphore.try_acquire_many(5)).await.unwrap();
+    assert!(five.is_some() && if_free(semaphore.try_acquire()).await.unwrap().is_none());
 
     let orders = TwoPhaseCommit::new(client, "/orders");
     let [order] = &orders.transactions().await.unwrap()[..] else { panic!("one transaction") };

@@ -105,7 +105,7 @@ fn rounds_go_on_if_the_path_is_deleted_while_all_members_are_inside() {
         fast.leave().await.unwrap();
         let waiting = world.spawn(async move { first.enter().await });
         sleep(SECOND).await; // virtual: the clock is paused
-        assert!(slow.leave_timeout(SECOND).await.unwrap(), "it waits for the next round's member");
+        slow.leave_within(SECOND).await.expect("it does not wait for the next round's member");
         let _inside = (second.enter().await.unwrap(), waiting.await.unwrap().unwrap());
     });
 }

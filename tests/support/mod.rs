@@ -46,7 +46,7 @@ pub use signals::send_signal;
 pub use threads::with_thread_limit;
 pub use transaction_log::longest_transaction;
 pub use waiting::{
-    GUARD, Soon, Task, drop_at, ignore_stalls, in_time, is_pending, reach, soon, spawn,
+    GUARD, Soon, Task, drop_at, if_free, ignore_stalls, in_time, is_pending, reach, soon, spawn,
 };
 pub use wire::{CutPoint, Handshake, Wire};
 pub use witness::is_fence;

@@ -13,7 +13,7 @@ use futures::{FutureExt, Stream, StreamExt};
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinError, JoinHandle};
 use tokio::time::{Sleep, advance, pause, sleep};
-use znode_recipes::{LockError, LockErrorKind};
+use znode_recipes::{LockError, LockErrorKind, RecipeError, RecipeErrorKind};
 
 /// The limit for anything that a test waits for, so that a test fails instead of hanging. It is no
 /// measurement: elections and starting Java can take several seconds.
@@ -167,15 +167,28 @@ pub async fn drop_at<F: Future>(pending: usize, what: F) -> Option<F::Output> {
     .await
 }
 
-/// Awaits a timed request for a lock. Returns `None` if its limit has passed.
+/// Awaits a timed call of a lock or a barrier. Returns `None` if its timeout has passed.
+///
+/// # Errors
+/// Any other error of the call.
+pub async fn in_time<T, E: Clone + Into<RecipeError>>(
+    call: impl Future<Output = Result<T, E>>,
+) -> Result<Option<T>, E> {
+    match call.await {
+        Err(error) if error.clone().into().kind() == RecipeErrorKind::Timeout => Ok(None),
+        ended => ended.map(Some),
+    }
+}
+
+/// Awaits a request for a lock that does not wait. Returns `None` if the lock is busy.
 ///
 /// # Errors
 /// Any other error of the request.
-pub async fn in_time<T>(
+pub async fn if_free<T>(
     request: impl Future<Output = Result<T, LockError>>,
 ) -> Result<Option<T>, LockError> {
     match request.await {
-        Err(error) if error.kind() == LockErrorKind::Timeout => Ok(None),
+        Err(error) if error.kind() == LockErrorKind::WouldBlock => Ok(None),
         ended => ended.map(Some),
     }
 }

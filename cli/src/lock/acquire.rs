@@ -10,7 +10,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Sleep, sleep};
 use znode::{Acl, Client, ErrorKind, Moment, Perms, State};
 use znode_recipes::__private::keep_overdue_node;
-use znode_recipes::{Guard, LeaderLatch, LockError, LockOptions, Mutex, Semaphore};
+use znode_recipes::{Guard, LeaderLatch, LockError, LockErrorKind, LockOptions, Mutex, Semaphore};
 
 use super::clock::now;
 use super::cooldown::{Cooldown, Decision};
@@ -175,26 +175,28 @@ impl Job<'_> {
         let acquired = match self.kind {
             Kind::Mutex => {
                 let mutex = Mutex::new(client, self.path).with_options(options);
-                if waits { mutex.lock().await.map(Some) } else { mutex.try_lock().await }
+                if waits { mutex.lock().await } else { mutex.try_lock().await }
             }
             Kind::Semaphore(permits) => {
                 let semaphore = Semaphore::new(client, self.path, permits).with_options(options);
-                if waits {
-                    semaphore.acquire().await.map(Some)
-                } else {
-                    semaphore.try_acquire().await
-                }
+                if waits { semaphore.acquire().await } else { semaphore.try_acquire().await }
             }
             // An election cannot be only tried, so the candidate leaves if another one leads.
             Kind::Election => {
                 let latch = LeaderLatch::new(client, self.path).with_id(&id).with_options(options);
                 tokio::select! {
-                    leads = latch.lead() => leads.map(Some),
-                    other = another_leads(&latch, client), if !waits => other.map(|()| None),
+                                   leads = latch.lead() => leads,
+                                   other = another_leads(&latch, client), if !waits => {
+                other?;
+                return Ok(None);
                 }
+                               }
             }
         };
-        Ok(acquired?)
+        match acquired {
+            Err(error) if error.kind() == LockErrorKind::WouldBlock => Ok(None),
+            acquired => Ok(Some(acquired?)),
+        }
     }
 
     /// Tells the user who holds the lock, and again when the first holder has changed. Never

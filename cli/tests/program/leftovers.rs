@@ -8,6 +8,7 @@ use nix::pty::openpty;
 use tokio::io::AsyncWriteExt as _;
 use znode::Client;
 use znode_recipes::Mutex;
+use znode_tests::support::if_free;
 
 use crate::contenders::signal;
 use crate::fixture::{Fixture, Running, soon};
@@ -209,7 +210,7 @@ async fn lock_is_held_for_the_background_worker_of_a_successful_script() {
 
         let message = lock.awaited().await;
         assert!(message.contains(&format!("{worker} (sh)")), "{way}: {message}");
-        assert!(soon(mutex.try_lock()).await.unwrap().is_none(), "{way}");
+        assert!(soon(if_free(mutex.try_lock())).await.unwrap().is_none(), "{way}");
         assert!(runs(&worker) && !has_recorded_success(&fixture).await, "{way}");
 
         lock.work = None;

@@ -8,6 +8,7 @@ use tokio::process::Child;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use znode::CreateMode;
 use znode_recipes::Mutex;
+use znode_tests::support::if_free;
 
 use crate::contenders::{signal, state};
 use crate::fixture::{Fixture, Running, soon, until};
@@ -136,7 +137,7 @@ async fn lock_is_held_on_a_terminal_until_the_worker_of_a_script_has_ended() {
             signal(znode.parse().unwrap(), name);
         }
         terminal.shows("waiting for the other processes").await;
-        assert!(soon(mutex.try_lock()).await.unwrap().is_none(), "{name}");
+        assert!(soon(if_free(mutex.try_lock())).await.unwrap().is_none(), "{name}");
         signal(worker.parse().unwrap(), "-KILL");
         terminal.shows("end 1").await;
     }

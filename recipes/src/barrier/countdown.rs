@@ -32,8 +32,12 @@ use crate::support::short_limits::wait_or_check;
 /// # use znode_recipes::{CountdownLatch, RecipeError};
 /// # async fn example(loaded: CountdownLatch) -> Result<(), RecipeError> {
 /// use std::time::Duration;
+/// use znode_recipes::RecipeErrorKind;
 ///
-/// if !loaded.wait_timeout(Duration::from_secs(5)).await? {
+/// while let Err(error) = loaded.wait_within(Duration::from_secs(5)).await {
+///     if error.kind() != RecipeErrorKind::Timeout {
+///         return Err(error);
+///     }
 ///     println!("{}: {} are still to come", loaded.path(), loaded.count().await?);
 /// }
 /// # Ok(())
@@ -141,18 +145,23 @@ impl CountdownLatch {
         RecipeSpan::begin("wait", self.path()).run(pin!(self.left.wait_for(|left| left <= 0))).await
     }
 
-    /// Waits until the count is zero, but for at most `limit`. Returns `false` if the count was not
-    /// zero by then. If `limit` is zero, the method waits only for one reply from a server. After
-    /// a limit of less than a second, it waits up to a second longer for such a reply.
+    /// Waits until the count is zero, but for at most `timeout`. If `timeout` is zero, the method
+    /// waits only for one reply from a server. After a timeout of less than a second, it waits up
+    /// to a second longer for such a reply.
     ///
     /// # Errors
-    /// As [`count`](Self::count) and [`wait`](Self::wait).
+    /// [`Timeout`](crate::RecipeErrorKind::Timeout) if no server has reported a count of zero by
+    /// then. Otherwise as [`count`](Self::count) and [`wait`](Self::wait).
     ///
     /// # Cancel safety
     /// As [`wait`](Self::wait).
-    pub async fn wait_timeout(&self, limit: Duration) -> Result<bool, RecipeError> {
+    #[doc(alias = "timeout")]
+    pub async fn wait_within(&self, timeout: Duration) -> Result<(), RecipeError> {
         let is_zero = async { Ok(self.count().await? == 0) };
-        wait_or_check(self.left.client().runtime(), limit, self.wait(), is_zero).await
+        if wait_or_check(self.left.client().runtime(), timeout, self.wait(), is_zero).await? {
+            return Ok(());
+        }
+        Err(RecipeError::timeout(self.path(), "the count to reach zero", timeout))
     }
 
     /// Resets the count to its initial value. Returns the count before the reset.

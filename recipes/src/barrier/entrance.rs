@@ -1,6 +1,7 @@
 //! `Entrance`: how the members of a double barrier wait for each other, in one session.
 
 use std::future::{self, pending};
+use std::mem;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -73,28 +74,33 @@ impl Entrance {
         Ok(Inside::new(self, member))
     }
 
-    /// Waits for at most `timeout` to enter, and then for at most `deletion_timeout` to delete the
-    /// node.
-    pub(super) async fn enter_timeout(
+    /// Waits for at most `remaining` to enter, and then for at most the caller's whole `timeout` to
+    /// delete the node.
+    pub(super) async fn enter_within(
         self: Arc<Self>,
+        remaining: Duration,
         timeout: Duration,
-        deletion_timeout: Duration,
-    ) -> Result<Option<Inside>, RecipeError> {
+    ) -> Result<Inside, RecipeError> {
         znode::path::validate(&self.path).map_err(RecipeError::invalid_path)?;
+        let runtime = self.client.runtime();
         let mut member = Member::new(&self);
 
-        let entered = self.client.runtime().timeout(timeout, self.enter_in_span(&mut member)).await;
+        let entered = runtime.timeout(remaining, self.enter_in_span(&mut member)).await;
         if let Ok(entered) = entered {
             entered?;
-            return Ok(Some(Inside::new(self, member)));
+            return Ok(Inside::new(self, member));
         }
 
         // If the deletion times out, too, it continues in the background.
-        let deleted = self.client.runtime().timeout(deletion_timeout, member.delete_node()).await;
-        if let Ok(deleted) = deleted {
-            deleted?;
-        }
-        Ok(None)
+        let error = match runtime.timeout(timeout, member.delete_node()).await {
+            Ok(Err(error)) => error,
+            Ok(Ok(())) | Err(_) => self.timed_out(timeout),
+        };
+        Err(error.unknown_if(member.may_have_opened))
+    }
+
+    pub(super) fn timed_out(&self, timeout: Duration) -> RecipeError {
+        RecipeError::timeout(&self.path, "enough members to enter", timeout)
     }
 
     async fn enter_in_span(&self, member: &mut Member) -> Result<(), RecipeError> {
@@ -169,7 +175,7 @@ impl Entrance {
 
     /// Waits until enough members are present. Returns `false` if this member's node does not exist
     /// any more.
-    async fn wait_for_others(&self, member: &Member) -> Result<bool, RecipeError> {
+    async fn wait_for_others(&self, member: &mut Member) -> Result<bool, RecipeError> {
         let mut backoff = RetryBackoff::new();
         // A watcher that has not fired is kept until the next one is set, so that no event is lost
         // between the two.
@@ -313,7 +319,11 @@ impl Entrance {
     ///
     /// Only the first write after `seen` succeeds, and opens the round for this member, too. A
     /// second one would let a member pass that has left since, and waits for the next round.
-    async fn write_ready(&self, member: &Member, seen: Option<&Stat>) -> Result<bool, RecipeError> {
+    async fn write_ready(
+        &self,
+        member: &mut Member,
+        seen: Option<&Stat>,
+    ) -> Result<bool, RecipeError> {
         let client = &self.client;
         let ready = self.ready_path();
         let write = match seen {
@@ -321,10 +331,13 @@ impl Entrance {
             None => Op::create(&ready, "", CreateMode::Persistent),
         };
 
+        // A timeout can drop this future while the write is in flight.
+        let had_opened = mem::replace(&mut member.may_have_opened, true);
         // Without this member's node, the count may be that of a barrier that was deleted since.
         let Err(error) = client.multi([Op::check(member.path(), Version::ANY), write]).await else {
             return Ok(true);
         };
+        member.may_have_opened = had_opened || error.outcome() == Outcome::Unknown;
 
         match error.kind() {
             // Another member has written first, which opens the round for this member, too.

@@ -163,31 +163,35 @@ impl Barrier {
         RecipeSpan::begin("wait", self.path()).run(pin!(opened)).await
     }
 
-    /// Waits until the barrier is open, but for at most `limit`. Returns `false` if the barrier was
-    /// still closed by then. If `limit` is zero, the method waits only for one reply from a server.
-    /// After a limit of less than a second, it waits up to a second longer for such a reply.
+    /// Waits until the barrier is open, but for at most `timeout`. If `timeout` is zero, the method
+    /// waits only for one reply from a server. After a timeout of less than a second, it waits up
+    /// to a second longer for such a reply.
     ///
     /// ```no_run
     /// # use znode_recipes::{Barrier, RecipeError};
     /// # async fn example(migration: Barrier) -> Result<(), RecipeError> {
     /// use std::time::Duration;
     ///
-    /// if !migration.wait_timeout(Duration::from_secs(60)).await? {
-    ///     println!("{} is still closed", migration.path());
-    /// }
+    /// migration.wait_within(Duration::from_secs(60)).await?;
+    /// println!("{} is open", migration.path());
     /// # Ok(())
     /// # }
     /// ```
     ///
     /// # Errors
-    /// As [`close`](Self::close).
+    /// [`Timeout`](crate::RecipeErrorKind::Timeout) if no server has reported by then that the
+    /// barrier is open. Otherwise as [`close`](Self::close).
     ///
     /// # Cancel safety
     /// As [`wait`](Self::wait).
-    pub async fn wait_timeout(&self, limit: Duration) -> Result<bool, RecipeError> {
+    #[doc(alias = "timeout")]
+    pub async fn wait_within(&self, timeout: Duration) -> Result<(), RecipeError> {
         let runtime = self.0.settings().client.runtime();
         let is_open = async { Ok(!self.is_closed().await?) };
-        wait_or_check(runtime, limit, self.wait(), is_open).await
+        if wait_or_check(runtime, timeout, self.wait(), is_open).await? {
+            return Ok(());
+        }
+        Err(RecipeError::timeout(self.path(), "the barrier to open", timeout))
     }
 }
 

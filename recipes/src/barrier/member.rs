@@ -21,6 +21,8 @@ pub(super) struct Member {
     barrier: Arc<Entrance>,
     node: OwnedNode,
     remains: Remains,
+    /// Whether a write of this member may have let the others enter.
+    pub(super) may_have_opened: bool,
 }
 
 /// What a member has to delete when it is dropped.
@@ -52,7 +54,12 @@ struct Cleanup {
 impl Member {
     /// Creates a member whose node does not exist yet.
     pub(super) fn new(barrier: &Arc<Entrance>) -> Self {
-        Self { barrier: Arc::clone(barrier), node: new_node(barrier), remains: Remains::Nothing }
+        Self {
+            barrier: Arc::clone(barrier),
+            node: new_node(barrier),
+            remains: Remains::Nothing,
+            may_have_opened: false,
+        }
     }
 
     pub(super) fn path(&self) -> &str {

@@ -101,6 +101,9 @@ pub enum LockErrorKind {
     /// there is no [`client_error`](LockError::client_error). If there is one, the client was not
     /// connected or got no reply in time, and the lock may be free.
     Timeout,
+    /// A call that does not wait, such as [`try_lock`](crate::Mutex::try_lock), has found the lock
+    /// busy: other callers hold it or wait for it. A server has replied, so this is no outage.
+    WouldBlock,
 }
 
 #[derive(Debug, Clone)]
@@ -252,6 +255,10 @@ impl LockError {
         Self::with_text(LockErrorKind::Unsatisfiable, path, what)
     }
 
+    pub(crate) fn would_block(path: &str) -> Self {
+        Self::new(LockErrorKind::WouldBlock, Some(path.into()), Cause::None)
+    }
+
     pub(crate) fn timeout(path: &str, limit: Duration) -> Self {
         Self::with_text(LockErrorKind::Timeout, path, format!("the limit was {limit:?}"))
     }
@@ -363,6 +370,7 @@ impl fmt::Display for LockErrorKind {
                 "the request was not sent: the connection is down, and the lock may be lost"
             }
             Self::Timeout => "not acquired in time",
+            Self::WouldBlock => "not acquired: other callers hold it or wait for it",
             Self::Client => "a request to a server failed",
             Self::Protocol => {
                 "the server, or a proxy, has sent an invalid reply; the operation may have taken \

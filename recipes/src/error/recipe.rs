@@ -1,6 +1,7 @@
 //! `RecipeError`: why a recipe other than a lock failed.
 
 use std::error::Error as StdError;
+use std::time::Duration;
 use std::{fmt, io};
 
 use znode::__private::{OneLine, QuotedPath, may_have_changed, set_earlier_effect};
@@ -91,10 +92,14 @@ pub enum RecipeErrorKind {
     Client,
     /// The server's reply does not match the request.
     Protocol,
-    /// A lock was not acquired within the timeout of the call. With a
-    /// [`client_error`](RecipeError::client_error), the cause is an outage, and the lock may be
-    /// free.
+    /// A lock was not acquired, or a barrier was not passed, within the timeout of the call.
+    ///
+    /// If a lock's error has a [`client_error`](RecipeError::client_error), the cause is an outage,
+    /// and the lock may be free. A barrier's error is the same in an outage.
     Timeout,
+    /// A call that does not wait, such as [`try_lock`](crate::Mutex::try_lock), has found its lock
+    /// busy.
+    WouldBlock,
 }
 
 #[derive(Debug, Clone)]
@@ -185,7 +190,7 @@ impl RecipeError {
 
     pub(super) fn closest_io_kind(&self) -> io::ErrorKind {
         use RecipeErrorKind::{
-            Foreign, InvalidArgument, InvalidPath, InvalidValue, Protocol, Timeout,
+            Foreign, InvalidArgument, InvalidPath, InvalidValue, Protocol, Timeout, WouldBlock,
         };
 
         // A guarded write learns of the loss by `NoNode`, which must not look like missing data.
@@ -196,6 +201,7 @@ impl RecipeError {
             (_, InvalidPath | InvalidArgument) => io::ErrorKind::InvalidInput,
             (_, InvalidValue | Foreign | Protocol) => io::ErrorKind::InvalidData,
             (_, Timeout) => io::ErrorKind::TimedOut,
+            (_, WouldBlock) => io::ErrorKind::WouldBlock,
             _ => io::ErrorKind::Other,
         }
     }
@@ -251,6 +257,11 @@ impl RecipeError {
 
     pub(crate) fn lost(path: &str, what: impl Into<String>) -> Self {
         Self::with_text(RecipeErrorKind::Lost, path, what)
+    }
+
+    /// Creates the error for a call that has waited in vain. `awaited` completes "waited for".
+    pub(crate) fn timeout(path: &str, awaited: &str, timeout: Duration) -> Self {
+        Self::with_text(RecipeErrorKind::Timeout, path, format!("waited {timeout:?} for {awaited}"))
     }
 
     /// Creates the error for work whose worker has lost its claim to the item at `path`.
@@ -333,6 +344,7 @@ impl From<LockError> for RecipeError {
         let kind = match error.kind() {
             // A timeout during an outage has a client error, too, and stays a timeout.
             LockErrorKind::Timeout => RecipeErrorKind::Timeout,
+            LockErrorKind::WouldBlock => RecipeErrorKind::WouldBlock,
             _ if error.client_error().is_some() => RecipeErrorKind::Client,
             LockErrorKind::InvalidPath => RecipeErrorKind::InvalidPath,
             LockErrorKind::SequenceExhausted => RecipeErrorKind::Exhausted,
@@ -369,7 +381,8 @@ impl fmt::Display for RecipeErrorKind {
             Self::Exhausted => "a limit is reached",
             Self::Conflict => "the stored data is not in the expected state",
             Self::Lost => "this client no longer has what the operation needs, for example a lock",
-            Self::Timeout => "a lock was not acquired in time",
+            Self::Timeout => "timed out",
+            Self::WouldBlock => "a lock is busy",
             Self::Client => "a request to a server failed",
             Self::Protocol => "the server, or a proxy, has sent an invalid reply",
         })

@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{Either, FutureExt, join_all, select, select_all};
+use futures::future::{Either, FutureExt, TryFutureExt, join_all, select, select_all};
 use futures::stream::{FuturesUnordered, StreamExt};
 use znode::__private::ClientInternals;
 
@@ -59,9 +59,7 @@ use crate::support::retry::RetryBackoff;
 /// let both = MultiLock::new()
 ///     .mutex(&Mutex::new(&client, "/locks/from"))
 ///     .write(&ReadWriteLock::new(&client, "/locks/rates"));
-/// let Some(guard) = both.try_lock().await? else {
-///     return both.lock().await?.release().await;
-/// };
+/// let guard = both.try_lock().await?; // fails if one of them is busy
 /// guard.release().await
 /// # }
 /// ```
@@ -160,20 +158,19 @@ impl MultiLock {
     /// background, in reverse order.
     #[doc(alias = "acquire")]
     pub fn lock(&self) -> impl Future<Output = Result<MultiGuard, LockError>> + Send + use<> {
-        self.clone().acquire(Wait::UntilAcquired).map(|acquired| acquired.map(granted))
+        self.clone().acquire(Wait::UntilAcquired)
     }
 
     /// Acquires all locks if each of them is free and has no waiters. Otherwise releases the locks
-    /// that it has already acquired, and returns `None`.
+    /// that it has already acquired, and fails.
     ///
     /// # Errors
-    /// As [`lock`](Self::lock).
+    /// [`WouldBlock`](crate::LockErrorKind::WouldBlock) with the path of the first lock that is
+    /// busy. Otherwise as [`lock`](Self::lock).
     ///
     /// # Cancel safety
     /// As [`lock`](Self::lock).
-    pub fn try_lock(
-        &self,
-    ) -> impl Future<Output = Result<Option<MultiGuard>, LockError>> + Send + use<> {
+    pub fn try_lock(&self) -> impl Future<Output = Result<MultiGuard, LockError>> + Send + use<> {
         self.clone().acquire(Wait::Never)
     }
 
@@ -196,22 +193,27 @@ impl MultiLock {
             let Some(first) = locks.queues.first() else {
                 return Ok(MultiGuard { guards: AcquiredLocks::default() });
             };
-            acquire_within(first, timeout, |first, wait| locks.acquire_in_session(first, wait))
-                .await?
+            let acquire = |first, wait| {
+                locks.acquire_in_session(first, wait).map(|acquired| match acquired {
+                    Err(error) if error.kind() == LockErrorKind::WouldBlock => Ok(None),
+                    acquired => acquired.map(Some),
+                })
+            };
+            acquire_within(first, timeout, acquire).await?
         }
     }
 
     /// Acquires all locks. If the session of the lock that was added first ends, a request that may
     /// wait begins again in that lock's next session.
-    async fn acquire(self, wait: Wait) -> Result<Option<MultiGuard>, LockError> {
+    async fn acquire(self, wait: Wait) -> Result<MultiGuard, LockError> {
         let Some(first) = self.queues.first() else { return acquire_all(Vec::new(), wait).await };
-        let acquired =
-            acquire_in_sessions(first, wait, |first, wait| self.acquire_in_session(first, wait))
-                .await?;
-        acquired.transpose()
+        let acquire = |first, wait| self.acquire_in_session(first, wait).map_ok(Some);
+        // Only a deadline can pass between two sessions, and this request has none.
+        granted(acquire_in_sessions(first, wait, acquire).await?)
     }
 
-    /// Acquires the locks in their current sessions.
+    /// Acquires the locks in their current sessions. If `wait` ends at a busy lock, the outer error
+    /// is `WouldBlock`.
     ///
     /// After an outer error that reports the end of a session, the caller waits for the next
     /// session of `first`. If the locks have different sessions, that one may never come. So the
@@ -220,7 +222,7 @@ impl MultiLock {
         &self,
         first: Arc<LockQueue>,
         wait: Wait,
-    ) -> Result<Option<Result<MultiGuard, LockError>>, LockError> {
+    ) -> Result<Result<MultiGuard, LockError>, LockError> {
         let client = first.client.clone();
         let mut queues = vec![first];
         for queue in self.queues.iter().skip(1) {
@@ -247,10 +249,10 @@ impl MultiLock {
         };
 
         match acquired {
-            Ok(Some(guard)) => Ok(Some(Ok(guard))),
-            Ok(None) => Ok(None),
+            Ok(guard) => Ok(Ok(guard)),
+            Err(error) if error.kind() == LockErrorKind::WouldBlock => Err(error),
             Err(error) if has_one_session || client.state().is_terminal() => Err(error),
-            Err(error) => Ok(Some(Err(error))),
+            Err(error) => Ok(Err(error)),
         }
     }
 }
@@ -261,10 +263,7 @@ fn absolute_path(queue: &LockQueue) -> String {
 }
 
 /// Acquires the locks one after the other. If one cannot be acquired, releases the earlier ones.
-async fn acquire_all(
-    mut queues: Vec<Arc<LockQueue>>,
-    wait: Wait,
-) -> Result<Option<MultiGuard>, LockError> {
+async fn acquire_all(mut queues: Vec<Arc<LockQueue>>, wait: Wait) -> Result<MultiGuard, LockError> {
     // All clients acquire their locks in the same order, so they cannot deadlock.
     queues.sort_by_key(|queue| absolute_path(queue));
     for pair in queues.windows(2) {
@@ -296,7 +295,7 @@ async fn acquire_all(
             }
             Ok(None) => {
                 release_acquired(held).await;
-                return Ok(None);
+                return Err(LockError::would_block(&queue.path));
             }
             Err(error) => {
                 release_acquired(held).await;
@@ -315,7 +314,7 @@ async fn acquire_all(
         guard.keep_previous_tombstone(false);
         guard.share_write_queue(&held.0[0]);
     }
-    Ok(Some(MultiGuard { guards: held }))
+    Ok(MultiGuard { guards: held })
 }
 
 /// Releases the locks that were already acquired when another lock could not be acquired. Begins

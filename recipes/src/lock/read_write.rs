@@ -7,7 +7,7 @@ use znode::{Client, Supervisor};
 use super::acquire::LockQueue;
 use super::place::Waiting;
 use super::read_write_guards::{ReadGuard, WriteGuard};
-use super::wait::{Wait, acquire_within, granted};
+use super::wait::{Wait, acquire_if_free, acquire_within, granted};
 use crate::error::LockError;
 use crate::guard::LockOptions;
 use crate::node::Mode;
@@ -74,17 +74,19 @@ use crate::support::telemetry::LockKind;
 /// ```no_run
 /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::LockError> {
 /// use std::time::Duration;
-/// use znode_recipes::{LockOptions, ReadWriteLock};
+/// use znode_recipes::{LockErrorKind, LockOptions, ReadWriteLock};
 ///
 /// let strict = LockOptions::new().strict();
 /// let lock = ReadWriteLock::new(&client, "/locks/index").with_options(strict);
 /// lock.read_within(Duration::from_secs(1)).await?.release().await?;
-/// let Some(reader) = lock.try_read().await? else { return Ok(()) };
-/// reader.release().await?;
-/// let Some(writer) = lock.try_write().await? else {
-///     println!("{} clients at {}", lock.participants().await?.len(), lock.path());
-///     println!("{} holders were asked to release the lock", lock.revoke().await?);
-///     return lock.write_within(Duration::from_secs(1)).await?.release().await;
+/// lock.try_read().await?.release().await?;
+/// let writer = match lock.try_write().await {
+///     Err(error) if error.kind() == LockErrorKind::WouldBlock => {
+///         println!("{} clients at {}", lock.participants().await?.len(), lock.path());
+///         println!("{} holders were asked to release the lock", lock.revoke().await?);
+///         lock.write_within(Duration::from_secs(1)).await?
+///     }
+///     tried => tried?,
 /// };
 /// writer.release().await
 /// # }
@@ -164,40 +166,32 @@ impl ReadWriteLock {
         }
     }
 
-    /// Acquires the lock for reading if no writer holds it or waits for it. Otherwise returns
-    /// `None`, and leaves no node behind.
+    /// Acquires the lock for reading if no writer holds it or waits for it. Otherwise fails, and
+    /// leaves no node behind.
     ///
     /// # Errors
-    /// As [`read`](Self::read).
+    /// [`WouldBlock`](crate::LockErrorKind::WouldBlock) if the lock is busy. Otherwise as
+    /// [`read`](Self::read).
     ///
     /// # Cancel safety
     /// As [`read`](Self::read).
-    pub fn try_read(
-        &self,
-    ) -> impl Future<Output = Result<Option<ReadGuard>, LockError>> + Send + use<> {
+    pub fn try_read(&self) -> impl Future<Output = Result<ReadGuard, LockError>> + Send + use<> {
         let queue = self.queue.clone();
-        async move {
-            let queue = queue.current().await?;
-            ReadGuard::acquire(queue, Wait::Never).await
-        }
+        async move { acquire_if_free(&queue, ReadGuard::acquire).await }
     }
 
-    /// Acquires the lock for writing if no other client holds it or waits for it. Otherwise returns
-    /// `None`, and leaves no node behind.
+    /// Acquires the lock for writing if no other client holds it or waits for it. Otherwise fails,
+    /// and leaves no node behind.
     ///
     /// # Errors
-    /// As [`write`](Self::write).
+    /// [`WouldBlock`](crate::LockErrorKind::WouldBlock) if the lock is busy. Otherwise as
+    /// [`write`](Self::write).
     ///
     /// # Cancel safety
     /// As [`write`](Self::write).
-    pub fn try_write(
-        &self,
-    ) -> impl Future<Output = Result<Option<WriteGuard>, LockError>> + Send + use<> {
+    pub fn try_write(&self) -> impl Future<Output = Result<WriteGuard, LockError>> + Send + use<> {
         let queue = self.queue.clone();
-        async move {
-            let queue = queue.current().await?;
-            WriteGuard::acquire(queue, Wait::Never).await
-        }
+        async move { acquire_if_free(&queue, WriteGuard::acquire).await }
     }
 
     /// Acquires the lock for reading. The timeout ends the wait for other clients, as with

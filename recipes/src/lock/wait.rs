@@ -61,6 +61,24 @@ pub(crate) fn granted<T>(acquired: Option<T>) -> T {
     acquired.expect("a wait without a limit ends with a guard or an error")
 }
 
+/// Runs `acquire` in the current session, and does not wait for other clients.
+///
+/// # Errors
+/// `WouldBlock` if the lock is busy. It is created outside of the request's span and metrics, which
+/// therefore show no failure. Also the errors of `acquire`.
+pub(super) async fn acquire_if_free<L, T, F>(
+    lock: &PerSession<L>,
+    acquire: impl FnOnce(Arc<L>, Wait) -> F,
+) -> Result<T, LockError>
+where
+    L: SessionState<Error = LockError>,
+    F: Future<Output = Result<Option<T>, LockError>>,
+{
+    let current = lock.current().await?;
+    let acquired = acquire(current, Wait::Never).await?;
+    acquired.ok_or_else(|| LockError::would_block(lock.settings().path()))
+}
+
 /// Runs `acquire` in the current session. A request that may wait for other clients begins again in
 /// each later session.
 pub(super) async fn acquire_in_sessions<L, T, F>(

@@ -45,7 +45,7 @@ async fn a_dropped_guard_releases_its_lock_before_the_next_request_of_the_client
     }
     // So `try_lock` succeeds right after the drop.
     for _ in 0..10 {
-        let guard = soon(Mutex::new(&client, LOCK).try_lock()).await.unwrap();
+        let guard = soon(Mutex::new(&client, LOCK).try_lock()).await;
         drop(guard.expect("the lock is free"));
     }
 }

@@ -8,7 +8,7 @@ use znode::{Client, Version};
 use znode_recipes::{Guard, LockError, Mutex};
 
 use crate::fixture::{Fixture, LOCK, delete, drop_at, make_lock, soon};
-use znode_tests::support::{Wire, in_time, spawn};
+use znode_tests::support::{Wire, if_free, in_time, spawn};
 
 /// An upper limit for the number of awaits in any call of a lock.
 const AWAITS_MAX: usize = 100;
@@ -78,7 +78,7 @@ async fn the_future_of_try_lock_can_be_dropped_at_every_await() {
     drop_at_every_await(&fixture, || mutex.try_lock()).await;
     let guard = soon(Mutex::new(&other, LOCK).lock()).await.unwrap();
     for pending in 1..AWAITS_MAX {
-        let output = soon(drop_at(pending, mutex.try_lock())).await;
+        let output = soon(drop_at(pending, if_free(mutex.try_lock()))).await;
         let Some(output) = output else { continue };
         assert!(output.unwrap().is_none());
         assert!(pending > 2, "nothing was dropped");

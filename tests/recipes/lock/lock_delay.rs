@@ -9,7 +9,7 @@ use znode_recipes::{LockErrorKind, MultiLock, Mutex, UncleanDeath};
 use znode_testing::TestingServer;
 
 use crate::fixture::{Fixture, LOCK, children_are, delete, drop_at, is_pending, soon};
-use znode_tests::support::{Wire, connect_wired, in_time, spawn};
+use znode_tests::support::{Wire, connect_wired, if_free, in_time, spawn};
 
 const TOMBSTONE: &str = "/locks/one-tombstone";
 const DELAY: Duration = Duration::from_millis(150);
@@ -235,7 +235,7 @@ async fn multi_lock_that_gives_up_keeps_the_record_of_a_death() {
     let second = Mutex::new(&fixture.connect().await, "/locks/two");
     let busy = soon(second.lock()).await.unwrap();
     let both = MultiLock::new().mutex(&first).mutex(&second);
-    assert!(soon(both.try_lock()).await.unwrap().is_none());
+    assert!(soon(if_free(both.try_lock())).await.unwrap().is_none());
     assert!(soon(in_time(both.lock_within(DELAY))).await.unwrap().is_none());
     busy.release().await.unwrap();
     let guards = soon(both.lock()).await.unwrap();

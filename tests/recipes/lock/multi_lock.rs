@@ -8,7 +8,7 @@ use znode::{Client, CreateMode, ErrorKind, Op, Outcome, Version};
 use znode_recipes::{
     LockErrorKind, LockOptions, LostReason, MultiLock, Mutex, ReadWriteLock, ReentrantGuard,
 };
-use znode_tests::support::{in_time, spawn};
+use znode_tests::support::{if_free, in_time, spawn};
 
 use crate::fixture::{Fixture, LOCK, delete, disconnect, drop_at, is_pending, soon};
 
@@ -43,10 +43,12 @@ async fn a_multi_lock_holds_all_its_locks_or_none() {
     let guard = soon(all(&client).lock()).await.unwrap();
     let paths: Vec<_> = guard.iter().map(|guard| guard.lock_path().to_owned()).collect();
     assert_eq!(paths, PATHS, "in the order of their paths");
-    assert!(soon(all(&other).try_lock()).await.unwrap().is_none());
-    assert!(soon(Mutex::new(&other, PATHS[0]).try_lock()).await.unwrap().is_none());
-    drop(soon(ReadWriteLock::new(&other, PATHS[1]).try_read()).await.unwrap().unwrap());
-    assert!(soon(ReadWriteLock::new(&other, PATHS[2]).try_read()).await.unwrap().is_none());
+    assert!(soon(if_free(all(&other).try_lock())).await.unwrap().is_none());
+    assert!(soon(if_free(Mutex::new(&other, PATHS[0]).try_lock())).await.unwrap().is_none());
+    drop(soon(ReadWriteLock::new(&other, PATHS[1]).try_read()).await.unwrap());
+    assert!(
+        soon(if_free(ReadWriteLock::new(&other, PATHS[2]).try_read())).await.unwrap().is_none()
+    );
     let waiter = spawn(all(&other).lock());
     soon(guard.release()).await.unwrap();
     drop(soon(waiter).await.unwrap().unwrap());

@@ -11,7 +11,7 @@ use znode_recipes::{GuardState, LockErrorKind, LostReason, Mutex};
 use crate::fixture::{
     Fixture, LOCK, children_are, contenders, delete, is_pending, make_lock, soon,
 };
-use znode_tests::support::{Capture, in_time, spawn};
+use znode_tests::support::{Capture, if_free, in_time, spawn};
 
 /// Each holder gets a higher token than the holders before it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -80,7 +80,7 @@ async fn two_tasks_of_one_client_never_hold_the_lock_at_the_same_time() {
     let first = soon(mutex.lock()).await.unwrap();
     let mut second = Box::pin(mutex.clone().lock());
     assert!(is_pending(&mut second));
-    assert!(soon(mutex.try_lock()).await.unwrap().is_none());
+    assert!(soon(if_free(mutex.try_lock())).await.unwrap().is_none());
     first.release().await.unwrap();
     soon(second).await.unwrap().release().await.unwrap();
     fixture.nothing_left().await;
@@ -202,7 +202,7 @@ async fn clients_with_different_chroots_can_contend_for_the_same_lock() {
     let guard = soon(Mutex::new(&below, "/").lock()).await.unwrap();
     assert!(guard.path().starts_with("/_c_"), "{}", guard.path());
     let mutex = Mutex::new(&above, LOCK);
-    assert!(soon(mutex.try_lock()).await.unwrap().is_none());
+    assert!(soon(if_free(mutex.try_lock())).await.unwrap().is_none());
     guard.release().await.unwrap();
     soon(mutex.lock()).await.unwrap().release().await.unwrap();
     fixture.nothing_left().await;
@@ -309,7 +309,7 @@ async fn resuming_a_session_does_not_resume_the_locks_of_its_former_client() {
     let resumed = fixture.connect_with(ConnectOptions::new().resume(ticket)).await;
     let mutex = Mutex::new(&resumed, LOCK);
     // The node of the former guard still exists. It belongs to the session, but not to this mutex.
-    assert!(soon(mutex.try_lock()).await.unwrap().is_none());
+    assert!(soon(if_free(mutex.try_lock())).await.unwrap().is_none());
     delete(&resumed, guard.path()).await.unwrap();
     soon(mutex.lock()).await.unwrap().release().await.unwrap();
 }

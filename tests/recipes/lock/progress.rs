@@ -13,7 +13,7 @@ use znode_recipes::{
     ReadWriteLock, RecipeError, RecipeErrorKind, Semaphore,
 };
 use znode_testing::{InstanceSpec, TestingServer};
-use znode_tests::support::{Wire, spawn};
+use znode_tests::support::{Wire, if_free, spawn};
 
 use crate::fixture::LOCK;
 
@@ -88,12 +88,18 @@ async fn free_lock_is_granted_with_a_limit_below_a_round_trip() {
 #[tokio::test(start_paused = true)]
 async fn polled_lock_is_granted() {
     let polls: [fn(&Client) -> BoxFuture<'static, bool>; 3] = [
-        |client| Mutex::new(client, LOCK).try_lock().map(|it| it.unwrap().is_some()).boxed(),
         |client| {
-            ReadWriteLock::new(client, LOCK).try_write().map(|it| it.unwrap().is_some()).boxed()
+            if_free(Mutex::new(client, LOCK).try_lock()).map(|it| it.unwrap().is_some()).boxed()
         },
         |client| {
-            Semaphore::new(client, LOCK, 1).try_acquire().map(|it| it.unwrap().is_some()).boxed()
+            if_free(ReadWriteLock::new(client, LOCK).try_write())
+                .map(|it| it.unwrap().is_some())
+                .boxed()
+        },
+        |client| {
+            if_free(Semaphore::new(client, LOCK, 1).try_acquire())
+                .map(|it| it.unwrap().is_some())
+                .boxed()
         },
     ];
     for (index, poll) in polls.into_iter().enumerate() {

@@ -16,7 +16,7 @@ use znode_recipes::{
 use crate::fixture::{
     Fixture, LOCK, children_are, contenders, delete, drop_at, is_pending, make_lock, soon,
 };
-use znode_tests::support::{Wire, in_time, spawn};
+use znode_tests::support::{Wire, if_free, in_time, spawn};
 
 fn lock(client: &Client) -> ReadWriteLock {
     ReadWriteLock::new(client, LOCK)
@@ -50,7 +50,7 @@ async fn read_locks_are_shared_and_write_locks_are_exclusive() {
         [soon(lock(&one).read()).await.unwrap(), soon(lock(&other).read()).await.unwrap()];
     assert!(readers[1].token() > readers[0].token());
     assert_eq!((readers[0].mode(), readers[0].sequencer().mode()), (Mode::Shared, Mode::Shared));
-    assert!(soon(lock(&one).try_write()).await.unwrap().is_none());
+    assert!(soon(if_free(lock(&one).try_write())).await.unwrap().is_none());
     let mut writer = spawn(lock(&other).write());
     children_are(&one, 3).await;
     for reader in readers {
@@ -59,8 +59,8 @@ async fn read_locks_are_shared_and_write_locks_are_exclusive() {
     }
     let writer = soon(writer).await.unwrap().unwrap();
     assert_eq!(writer.mode(), Mode::Exclusive);
-    assert!(soon(lock(&one).try_read()).await.unwrap().is_none());
-    assert!(soon(lock(&one).try_write()).await.unwrap().is_none());
+    assert!(soon(if_free(lock(&one).try_read())).await.unwrap().is_none());
+    assert!(soon(if_free(lock(&one).try_write())).await.unwrap().is_none());
     assert!(
         soon(in_time(lock(&one).read_within(Duration::from_millis(5)))).await.unwrap().is_none()
     );
@@ -97,10 +97,10 @@ async fn a_read_write_lock_waits_for_locks_of_kazoo() {
     make_lock(&client).await;
     let hex = "0f3a5cdd23f14a94ae1b8b2a52ae3ee0";
     let reads = contend(&client, &format!("{hex}__rlock__")).await;
-    drop(soon(lock(&client).try_read()).await.unwrap().unwrap());
-    assert!(soon(lock(&client).try_write()).await.unwrap().is_none());
+    drop(soon(lock(&client).try_read()).await.unwrap());
+    assert!(soon(if_free(lock(&client).try_write())).await.unwrap().is_none());
     let writes = contend(&client, &format!("{hex}__lock__")).await;
-    assert!(soon(lock(&client).try_read()).await.unwrap().is_none());
+    assert!(soon(if_free(lock(&client).try_read())).await.unwrap().is_none());
     delete(&client, &writes).await.unwrap();
     delete(&client, &reads).await.unwrap();
     let options = LockOptions::new().layout(Layout::Kazoo);

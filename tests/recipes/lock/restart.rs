@@ -13,7 +13,7 @@ use tokio::process::{Child, Command};
 use znode::proto::OpCode;
 use znode::{Client, ConnectOptions, ErrorKind, SessionId, SessionTicket, Supervisor, Zxid};
 use znode_recipes::Mutex;
-use znode_tests::support::Capture;
+use znode_tests::support::{Capture, if_free};
 
 use crate::fixture::{Fixture, LOCK, Wire, children_are, soon};
 
@@ -86,7 +86,7 @@ fn resumed(wire: &Wire) -> Vec<SessionId> {
 }
 
 async fn is_free(client: &Client) -> bool {
-    soon(Mutex::new(client, LOCK).try_lock()).await.unwrap().is_some()
+    soon(if_free(Mutex::new(client, LOCK).try_lock())).await.unwrap().is_some()
 }
 
 #[tokio::test]

@@ -12,7 +12,7 @@ use znode_recipes::{Guard, LockErrorKind, LostReason, Mutex, Permits, Semaphore}
 use znode_testing::{ClusterSpec, Simulation, TestingServer};
 
 use crate::fixture::{Fixture, delete, is_pending, reconnect, soon};
-use znode_tests::support::{Task, Wire, in_time, size, spawn};
+use znode_tests::support::{Task, Wire, if_free, in_time, size, spawn};
 
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -62,7 +62,7 @@ async fn semaphore_grants_permits_in_the_order_of_the_requests() {
     let first = soon(semaphore(&client, 2).acquire()).await.unwrap();
     let second = soon(semaphore(&other, 2).acquire()).await.unwrap();
     assert!(second.token() > first.token());
-    assert!(soon(semaphore(&client, 2).try_acquire()).await.unwrap().is_none());
+    assert!(soon(if_free(semaphore(&client, 2).try_acquire())).await.unwrap().is_none());
     let limited = in_time(semaphore(&client, 2).acquire_within(1, Duration::from_millis(5)));
     assert!(soon(limited).await.unwrap().is_none());
     let mut third = spawn(semaphore(&client, 2).acquire());
@@ -110,12 +110,12 @@ async fn a_semaphore_counts_the_leases_of_curator() {
     let at_head = soon(other.create("/limits/one/locks/_c_x-lock-", "", mode)).await.unwrap();
     let lease = soon(other.create("/limits/one/leases/_c_x-lease-", "", mode)).await.unwrap();
     assert!(
-        soon(semaphore(&client, 2).try_acquire()).await.unwrap().is_none(),
+        soon(if_free(semaphore(&client, 2).try_acquire())).await.unwrap().is_none(),
         "another contender is first"
     );
     delete(&other, &at_head.path).await.unwrap();
-    assert!(soon(semaphore(&client, 1).try_acquire()).await.unwrap().is_none());
-    drop(soon(semaphore(&client, 2).try_acquire()).await.unwrap().unwrap());
+    assert!(soon(if_free(semaphore(&client, 1).try_acquire())).await.unwrap().is_none());
+    drop(soon(semaphore(&client, 2).try_acquire()).await.unwrap());
     let waiter = spawn(semaphore(&client, 1).acquire());
     counts_are(&other, 1, 1).await;
     delete(&other, &lease.path).await.unwrap();
@@ -135,7 +135,8 @@ fn simultaneous_requests_get_all_free_permits() {
             let count = if round % 10 == 0 { 12 } else { 10 };
             // Each request has its own task. In a common task, each reply would wake all requests.
             let tries = clients[..count].iter();
-            let tries = tries.map(|client| world.spawn(semaphore(client, 10).try_acquire()));
+            let tries =
+                tries.map(|client| world.spawn(if_free(semaphore(client, 10).try_acquire())));
             let mut permits = Vec::new();
             for tried in join_all(tries).await {
                 permits.extend(tried.unwrap().unwrap());
@@ -157,7 +158,7 @@ async fn attempt_to_get_a_permit_gives_up_behind_a_stuck_contender() {
     counts_are(&client, 0, 0).await;
     let mode = CreateMode::EphemeralSequential;
     other.create("/limits/one/locks/_c_x-lock-", "", mode).await.unwrap();
-    let trying = timeout(2 * SECOND, semaphore(&client, 2).try_acquire());
+    let trying = timeout(2 * SECOND, if_free(semaphore(&client, 2).try_acquire()));
     assert!(trying.await.expect("it gives up in time").unwrap().is_none());
     counts_are(&client, 1, 0).await;
 }
@@ -170,8 +171,8 @@ async fn several_permits_are_granted_together_or_not_at_all() {
     assert_eq!(three.len(), 3);
     let tokens: Vec<_> = three.iter().map(Guard::token).collect();
     assert!(tokens.iter().all(|token| *token == tokens[0]), "one transaction made them");
-    assert!(soon(semaphore(&client, 5).try_acquire_many(3)).await.unwrap().is_none());
-    let two = soon(semaphore(&client, 5).try_acquire_many(2)).await.unwrap().unwrap();
+    assert!(soon(if_free(semaphore(&client, 5).try_acquire_many(3))).await.unwrap().is_none());
+    let two = soon(semaphore(&client, 5).try_acquire_many(2)).await.unwrap();
     soon(three.release()).await.unwrap();
     let mut three = soon(semaphore(&client, 5).acquire_many(3)).await.unwrap().into_guards();
     drop(three.pop());

@@ -7,6 +7,7 @@ use tokio::time::sleep;
 use znode::Zxid;
 use znode_recipes::{Barrier, CountdownLatch, DoubleBarrier};
 use znode_testing::NodeView;
+use znode_tests::support::in_time;
 
 use super::calls::Effect;
 use super::exemptions::Exemption;
@@ -75,13 +76,13 @@ async fn wait_at_barrier(process: &Process) -> Option<()> {
 
     let barrier = cached_barrier(process);
     let since = process.client().last_zxid();
-    let is_open = match process.draw_timeout() {
-        None => process.recipe_call(barrier.wait()).await.map(|()| true),
-        Some(timeout) => process.recipe_call(barrier.wait_timeout(timeout)).await,
+    let passed = match process.draw_timeout() {
+        None => process.recipe_call(barrier.wait()).await.map(Some),
+        Some(timeout) => process.recipe_call(in_time(barrier.wait_within(timeout))).await,
     };
     process.count_use();
 
-    if is_open.ok()? {
+    if passed.ok()?.is_some() {
         check_barrier_state(process, "wait", since, false);
     }
     Some(())
@@ -111,7 +112,7 @@ pub(super) async fn countdown_latch(process: &Process) -> Option<()> {
     let wait = async {
         match process.draw_timeout() {
             None => latch.wait().await.map(|()| true),
-            Some(timeout) => latch.wait_timeout(timeout).await,
+            Some(timeout) => in_time(latch.wait_within(timeout)).await.map(|ended| ended.is_some()),
         }
     };
     let keep_counting = async {
@@ -165,7 +166,7 @@ pub(super) async fn double_barrier(process: &Process) -> Option<()> {
     let enter = async {
         match process.draw_timeout() {
             None => barrier.enter().await.map(Some),
-            Some(timeout) => barrier.enter_timeout(timeout).await,
+            Some(timeout) => in_time(barrier.enter_within(timeout)).await,
         }
     };
     // In the final phase no new members come, so a member gives up if too few others are left.
@@ -193,9 +194,9 @@ pub(super) async fn double_barrier(process: &Process) -> Option<()> {
 
     let entered = locked(&process.run.observed.barriers).entered.clone();
     let seen_before_leaving = process.client().last_zxid();
-    let has_left = match process.draw_timeout() {
-        None => process.recipe_call(inside.leave()).await.map(|()| true),
-        Some(timeout) => process.recipe_call(inside.leave_timeout(timeout)).await,
+    let left = match process.draw_timeout() {
+        None => process.recipe_call(inside.leave()).await.map(Some),
+        Some(timeout) => process.recipe_call(in_time(inside.leave_within(timeout))).await,
     };
 
     // The last write of `ready` that the client had seen has let the older members enter.
@@ -209,7 +210,7 @@ pub(super) async fn double_barrier(process: &Process) -> Option<()> {
             && member.created() < opening.zxid
             && entered.contains(member.path())
     });
-    if has_left == Ok(true) && has_member_inside {
+    if left == Ok(Some(())) && has_member_inside {
         let is_exempt = process.run.is_exempt(Exemption::State, &format!("{path}/*"), since..);
         assert!(is_exempt, "a member has left too early");
     }

@@ -3,6 +3,7 @@
 
 use znode::Parents;
 use znode_recipes::Mutex;
+use znode_tests::support::if_free;
 
 use super::exemptions::Exemption;
 use super::handles::new_handle;
@@ -38,7 +39,7 @@ pub(super) async fn with_nested_lock<T>(
 
     let mutex = new_handle!(process, Mutex(&format!("{subpath}/lock")));
     let mutex = mutex.with_options(process.lock_options());
-    let guard = process.lock_call(mutex.try_lock()).await.flatten();
+    let guard = process.lock_call(if_free(mutex.try_lock())).await.flatten();
     if let Some(guard) = &guard {
         use_guards(process, &[guard], GuardKind::Lock).await;
     }

@@ -10,7 +10,7 @@ use znode_recipes::{
     Guard, LockError, Mode, MultiLock, Mutex, ReadGuard, ReadWriteLock, Semaphore, Upgrade,
     WriteGuard,
 };
-use znode_tests::support::in_time;
+use znode_tests::support::{if_free, in_time};
 
 use super::calls::WorkRecord;
 use super::exemptions::Exemption;
@@ -57,7 +57,7 @@ async fn use_mutex(process: &Process) -> Option<()> {
     let mutex = cached_mutex(process);
     let guard = match process.draw_timeout() {
         None => process.acquire(mutex.lock()).await?,
-        Some(Duration::ZERO) => process.lock_call(mutex.try_lock()).await??,
+        Some(Duration::ZERO) => process.lock_call(if_free(mutex.try_lock())).await??,
         Some(timeout) => process.acquire(in_time(mutex.lock_within(timeout))).await??,
     };
 
@@ -146,7 +146,9 @@ pub(super) async fn semaphore(process: &Process) -> Option<()> {
     let count = 1 + u32::try_from(process.random_below(limit as usize)).unwrap();
     let permits = match process.draw_timeout() {
         None => process.acquire(semaphore.acquire_many(count)).await?,
-        Some(Duration::ZERO) => process.lock_call(semaphore.try_acquire_many(count)).await??,
+        Some(Duration::ZERO) => {
+            process.lock_call(if_free(semaphore.try_acquire_many(count))).await??
+        }
         Some(timeout) => {
             process.acquire(in_time(semaphore.acquire_within(count, timeout))).await??
         }
@@ -181,7 +183,7 @@ pub(super) async fn multi(process: &Process) -> Option<()> {
 
     let guards = match process.draw_timeout() {
         None => process.acquire(locks.lock()).await?,
-        Some(Duration::ZERO) => process.lock_call(locks.try_lock()).await??,
+        Some(Duration::ZERO) => process.lock_call(if_free(locks.try_lock())).await??,
         Some(timeout) => process.acquire(in_time(locks.lock_within(timeout))).await??,
     };
     assert_eq!(guards.iter().count(), 2, "a multi-lock lacks a lock");

@@ -10,7 +10,7 @@ use znode::__private::ClientInternals;
 use znode::State;
 use znode_recipes::{Guard, LockError, LostReason, Mutex, Semaphore};
 use znode_testing::Fault;
-use znode_tests::support::in_time;
+use znode_tests::support::{if_free, in_time};
 
 use super::locks::{GuardKind, configure_mutex, shared_semaphore, use_guards};
 use super::process::Process;
@@ -57,8 +57,8 @@ pub(super) async fn overload(process: &Process) -> Option<()> {
     let contend = async |number: u32| {
         sleep(number * interval).await; // virtual: the clock is paused
         Ok::<_, LockError>(match method {
-            0 => mutex.try_lock().await?.is_some(),
-            1 => semaphore.try_acquire().await?.is_some(),
+            0 => if_free(mutex.try_lock()).await?.is_some(),
+            1 => if_free(semaphore.try_acquire()).await?.is_some(),
             2 => in_time(mutex.lock_within(4 * ROUND_TRIP)).await?.is_some(),
             _ => in_time(semaphore.acquire_within(1, 4 * ROUND_TRIP)).await?.is_some(),
         })

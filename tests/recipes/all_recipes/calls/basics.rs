@@ -14,7 +14,7 @@ use znode_recipes::{
 };
 use znode_testing::TestingServer;
 use znode_tests::catalogue::USES;
-use znode_tests::support::{Capture, spawn};
+use znode_tests::support::{Capture, in_time, spawn};
 
 use crate::fixture::{Fixture, disconnect, is_pending, soon};
 
@@ -232,22 +232,23 @@ async fn time_limits_apply_to_the_whole_recipe_call() {
     for limit in [Duration::ZERO, MINUTE] {
         took(limit, async { assert!(queue.take_timeout(limit).await.unwrap().is_none()) }).await;
         took(limit, async { assert_eq!(simple.take_timeout(limit).await.unwrap(), None) }).await;
-        took(limit, async { assert!(!gate.wait_timeout(limit).await.unwrap()) }).await;
-        took(limit, async { assert!(double.enter_timeout(limit).await.unwrap().is_none()) }).await;
-        took(limit, async { assert!(!latch.wait_timeout(limit).await.unwrap()) }).await;
+        assert!(took(limit, in_time(gate.wait_within(limit))).await.unwrap().is_none());
+        assert!(took(limit, in_time(double.enter_within(limit))).await.unwrap().is_none());
+        assert!(took(limit, in_time(latch.wait_within(limit))).await.unwrap().is_none());
     }
     queue.put("x").await.unwrap();
     assert!(queue.take_timeout(Duration::ZERO).await.unwrap().is_some());
     gate.open().await.unwrap();
-    assert!(gate.wait_timeout(Duration::ZERO).await.unwrap());
+    gate.wait_within(Duration::ZERO).await.unwrap();
 }
 
 #[expect(clippy::disallowed_methods, reason = "it measures virtual time")]
-async fn took(limit: Duration, what: impl Future<Output = ()>) {
+async fn took<T>(limit: Duration, what: impl Future<Output = T>) -> T {
     let since = tokio::time::Instant::now();
-    what.await;
+    let output = what.await;
     let took = since.elapsed();
     assert!((limit..limit + Duration::from_millis(100)).contains(&took), "{limit:?} took {took:?}");
+    output
 }
 
 /// CURATOR-623: after a long outage, a consumer got no events any more. See also CURATOR-311 and

@@ -24,8 +24,8 @@ async fn short_wait_sees_an_open_barrier_and_a_finished_countdown() {
     latch.count_down().await.unwrap();
 
     for limit in LIMITS {
-        assert!(Barrier::new(&client, "/barrier").wait_timeout(limit).await.unwrap(), "{limit:?}");
-        assert!(latch.wait_timeout(limit).await.unwrap(), "{limit:?}");
+        Barrier::new(&client, "/barrier").wait_within(limit).await.unwrap();
+        latch.wait_within(limit).await.unwrap();
     }
 }
 

@@ -18,7 +18,7 @@ use znode_recipes::{Mutex, ReadWriteLock, Semaphore};
 use znode_tests::catalogue::{Failure, Use};
 
 use crate::fixture::{Fixture, LOCK, children_are, soon};
-use znode_tests::support::{Raw, spawn};
+use znode_tests::support::{Raw, if_free, spawn};
 
 /// An upper limit for the number of boundaries in a scenario.
 const BOUNDARIES_MAX: usize = 500;
@@ -230,7 +230,7 @@ async fn a_waiting_contender_survives_a_lost_connection_at_any_write_or_read() {
     cut_at_every_boundary(|client, other| async move {
         let holder = Mutex::new(&other, LOCK).lock().await?;
         let second = Mutex::new(&client, LOCK);
-        assert!(second.try_lock().await?.is_none());
+        assert!(if_free(second.try_lock()).await?.is_none());
         let release = spawn(async move {
             children_are(&other, 2).await;
             holder.release().await

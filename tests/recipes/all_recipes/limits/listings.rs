@@ -5,6 +5,7 @@ use futures::future::try_join_all;
 use znode::__private::proto::FRAME_LEN_MAX;
 use znode::{Client, CreateMode};
 use znode_recipes::{Barrier, Cache, Counter, Group, Mutex, Queue};
+use znode_tests::support::if_free;
 
 use crate::fixture::{Fixture, soon};
 
@@ -42,7 +43,7 @@ async fn recipes_work_beside_a_very_large_number_of_foreign_nodes() {
 
     let mutex = Mutex::new(&client, ALL);
     let guard = soon(mutex.lock()).await.unwrap();
-    assert!(soon(mutex.try_lock()).await.unwrap().is_none());
+    assert!(soon(if_free(mutex.try_lock())).await.unwrap().is_none());
     soon(guard.release()).await.unwrap();
 
     let members = soon(Group::new(&client, ALL).members()).await.unwrap();

@@ -9,7 +9,7 @@ use znode::{ConnectOptions, CreateMode, Version};
 use znode_recipes::{
     AtomicValue, Barrier, Counter, DoubleBarrier, LockOptions, Mutex, Queue, Semaphore,
 };
-use znode_tests::support::spawn;
+use znode_tests::support::{in_time, spawn};
 
 use crate::fixture::{Fixture, LOCK, children_are, delete, make_lock, soon, supervise};
 
@@ -78,13 +78,18 @@ async fn compressing_client_waits_at_barriers_of_other_programs() {
     let plain = fixture.connect().await;
     let client = plain.with_compression();
     soon(plain.create("/gate", "10.0.0.1", CreateMode::Persistent)).await.unwrap();
-    assert!(!soon(Barrier::new(&client, "/gate").wait_timeout(WAIT)).await.unwrap());
+    assert!(
+        soon(in_time(Barrier::new(&client, "/gate").wait_within(WAIT))).await.unwrap().is_none()
+    );
 
     soon(plain.create("/double", "", CreateMode::Persistent)).await.unwrap();
     let member = "/double/0f8fad5bd9cb469fa16570867728950e";
     soon(plain.create(member, "host-1", CreateMode::Ephemeral)).await.unwrap();
     let inside = soon(DoubleBarrier::new(&client, "/double", 2).unwrap().enter()).await.unwrap();
-    assert!(!soon(inside.leave_timeout(WAIT)).await.unwrap(), "the other member is still inside");
+    assert!(
+        soon(in_time(inside.leave_within(WAIT))).await.unwrap().is_none(),
+        "the other member is still inside"
+    );
 }
 
 /// Otherwise, the workers of the other queue could not read the item.

@@ -12,7 +12,7 @@ use znode_recipes::{
     RecipeErrorKind, Semaphore, ServiceInstance, Strategy, TwoPhaseCommit,
 };
 use znode_testing::TestingServer;
-use znode_tests::support::spawn;
+use znode_tests::support::{if_free, in_time, spawn};
 
 use crate::fixture::{CUTS, Wire, disconnect, readmit, soon};
 
@@ -45,7 +45,7 @@ async fn latch_on_an_empty_node_has_its_initial_count() {
     let (_server, client) = start(&["/latch"]).await;
     let latch = CountdownLatch::new(&client, "/latch", 2).unwrap();
     for left in [2, 1] {
-        assert!(!latch.wait_timeout(SECOND).await.unwrap());
+        assert!(in_time(latch.wait_within(SECOND)).await.unwrap().is_none());
         assert_eq!(latch.count().await.unwrap(), left);
         assert_eq!(latch.count_down().await.unwrap(), left - 1);
     }
@@ -90,7 +90,7 @@ async fn first_seed_becomes_the_limit_in_an_empty_node() {
             let [first, second] =
                 seeds.map(|it| Semaphore::with_shared_limit(&client, path, limit, it));
             let permit = soon(first.acquire()).await.unwrap();
-            assert!(second.try_acquire().await.unwrap().is_none(), "{limit}");
+            assert!(if_free(second.try_acquire()).await.unwrap().is_none(), "{limit}");
             permit.release().await.unwrap();
             pass(REAPING).await;
         }

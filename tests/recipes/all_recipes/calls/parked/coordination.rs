@@ -37,7 +37,7 @@ pub(super) async fn barrier(scene: &Scene) -> Ended {
         it.is_closed().await?;
         it.open().await?;
         it.wait().await?;
-        Ok(it.wait_timeout(HOUR).await.map(drop)?)
+        Ok(it.wait_within(HOUR).await?)
     };
     let others = async |it: &Barrier| {
         it.close().await?;
@@ -50,8 +50,8 @@ pub(super) async fn enter(scene: &Scene) -> Ended {
     enter_last(scene, async |it| Ok(it.enter().await.map(drop)?)).await
 }
 
-pub(super) async fn enter_timeout(scene: &Scene) -> Ended {
-    enter_last(scene, async |it| Ok(it.enter_timeout(HOUR).await.map(drop)?)).await
+pub(super) async fn enter_within(scene: &Scene) -> Ended {
+    enter_last(scene, async |it| Ok(it.enter_within(HOUR).await.map(drop)?)).await
 }
 
 /// Two members wait in tasks for the third one, whose call is parked.
@@ -71,7 +71,7 @@ async fn enter_last(scene: &Scene, parked: impl AsyncFn(&DoubleBarrier) -> Calls
 pub(super) async fn leave(scene: &Scene) -> Ended {
     let [ours, clone, theirs] = scene.handles(barrier_of_three);
     let (ours, clone, theirs) = try_join!(ours.enter(), clone.enter(), theirs.enter())?;
-    let others = async { Ok(try_join!(clone.leave(), theirs.leave_timeout(HOUR)).map(drop)?) };
+    let others = async { Ok(try_join!(clone.leave(), theirs.leave_within(HOUR)).map(drop)?) };
     scene.beside(async { Ok(ours.leave().await?) }.boxed_local(), others.boxed_local()).await
 }
 

@@ -9,7 +9,7 @@ use znode_recipes::{
     CloseMode, ColdStandby, HotStandby, LeaderLatch, LeaderSelector, LockOptions, MultiLock, Mutex,
     PeriodicJob, ReadWriteLock, Semaphore,
 };
-use znode_tests::support::run_one_period;
+use znode_tests::support::{if_free, run_one_period};
 
 use super::{Calls, Ended, HOUR, Scene};
 
@@ -55,8 +55,8 @@ async fn acquire_all(semaphore: &Semaphore) -> Calls {
     acquire_once(semaphore).await?;
     semaphore.acquire_many(2).await?.release().await?;
     semaphore.acquire_within(2, HOUR).await?.release().await?;
-    semaphore.try_acquire().await?.expect("permits are free").release().await?;
-    semaphore.try_acquire_many(2).await?.expect("permits are free").release().await?;
+    semaphore.try_acquire().await?.release().await?;
+    semaphore.try_acquire_many(2).await?.release().await?;
     semaphore.set_permits(9).await?;
     Ok(semaphore.participants().await.map(drop)?)
 }
@@ -66,7 +66,7 @@ pub(super) async fn lock(scene: &Scene) -> Ended {
 }
 
 pub(super) async fn try_lock(scene: &Scene) -> Ended {
-    scene.check(mutex, async |it| Ok(it.try_lock().await.map(drop)?), lock_once).await
+    scene.check(mutex, async |it| Ok(if_free(it.try_lock()).await.map(drop)?), lock_once).await
 }
 
 pub(super) async fn lock_within(scene: &Scene) -> Ended {
@@ -124,7 +124,7 @@ pub(super) async fn read_beside_writers(scene: &Scene) -> Ended {
 pub(super) async fn read(scene: &Scene) -> Ended {
     let parked = async |it: &ReadWriteLock| {
         read_once(it).await?;
-        drop(it.try_read().await?);
+        drop(if_free(it.try_read()).await?);
         Ok(it.read_within(HOUR).await.map(drop)?)
     };
     scene.check(read_write, parked, read_once).await

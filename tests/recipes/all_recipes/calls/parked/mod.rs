@@ -88,7 +88,7 @@ const ROWS: &[Row] = rows![
     data::configuration of "Configuration",
     coordination::barrier of "Barrier",
     coordination::enter of "DoubleBarrier",
-    coordination::enter_timeout of "DoubleBarrier",
+    coordination::enter_within of "DoubleBarrier",
     coordination::leave of "DoubleBarrier",
     coordination::countdown_latch of "CountdownLatch",
     coordination::coordinator of "TwoPhaseCommit",

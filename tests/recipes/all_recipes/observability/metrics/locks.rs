@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::future::{BoxFuture, FutureExt};
 use znode::{Acl, Client, Version};
 use znode_recipes::{MultiLock, Mutex, Partitioner, ReadWriteLock, Semaphore};
-use znode_tests::support::{drop_at, expire, size, spawn};
+use znode_tests::support::{drop_at, expire, if_free, size, spawn};
 
 use super::{Scene, pass};
 
@@ -117,7 +117,7 @@ async fn single_timeouts_and_errors_do_not_count_as_stuck() {
         let held = Mutex::new(&holder, "/lock").lock().await.unwrap();
         give_up(mutex.lock()).await;
         held.release().await.unwrap();
-        mutex.try_lock().await.unwrap().unwrap().release().await.unwrap();
+        mutex.try_lock().await.unwrap().release().await.unwrap();
     }
     // The timeouts are far apart, and `try_lock` does not wait.
     let _held = Mutex::new(&holder, "/lock").lock().await.unwrap();
@@ -125,7 +125,7 @@ async fn single_timeouts_and_errors_do_not_count_as_stuck() {
         assert!(mutex.lock_within(Duration::from_secs(90)).await.is_err());
         for _ in 0..10 {
             pass(60).await;
-            assert!(mutex.try_lock().await.unwrap().is_none());
+            assert!(if_free(mutex.try_lock()).await.unwrap().is_none());
         }
     }
     client.set_acl("/lock", &[Acl::read_only()], Version::ANY).await.unwrap();

@@ -8,6 +8,7 @@ use znode_recipes::{
     Barrier, CachedCounter, Configuration, CountdownLatch, Counter, DoubleBarrier, Layout,
     RecipeError, TwoPhaseCommit, UniqueIds, Vote,
 };
+use znode_tests::support::in_time;
 
 use super::{SECOND, Service, TIMEOUT, pass};
 use crate::fixture::soon;
@@ -102,11 +103,11 @@ async fn waits_at_barriers_begin_again_and_keep_their_limit() {
         let waits = async {
             let begun = Instant::now();
             let waited = tokio::try_join!(
-                barrier.wait_timeout(limit),
-                latch.wait_timeout(limit),
-                steps.enter_timeout(limit)
+                in_time(barrier.wait_within(limit)),
+                in_time(latch.wait_within(limit)),
+                in_time(steps.enter_within(limit))
             );
-            assert!(matches!(waited, Ok((false, false, None))), "{waited:?}");
+            assert!(matches!(waited, Ok((None, None, None))), "{waited:?}");
             assert_eq!(begun.elapsed(), limit);
         };
         tokio::join!(waits, service.replace_session());
@@ -129,7 +130,7 @@ async fn member_is_not_counted_twice_while_the_servers_keep_its_old_session() {
         pass(SECOND).await;
         drop(service.supervisor.client().detach().await.unwrap());
     };
-    assert!(tokio::join!(steps.enter_timeout(20 * TIMEOUT), outage).0.unwrap().is_none());
+    assert!(tokio::join!(in_time(steps.enter_within(20 * TIMEOUT)), outage).0.unwrap().is_none());
 }
 
 #[tokio::test(start_paused = true)]
