@@ -1,5 +1,5 @@
 //! The descriptor that the processes of a command inherit. As with `flock`, the lock is held while
-//! one of them keeps it open.
+//! one of them keeps it open. With `--close`, there is none.
 //!
 //! It is the writing end of a pipe. So the reading end shows whether a process has it, even if the
 //! table of processes does not show that process.

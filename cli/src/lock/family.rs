@@ -27,7 +27,8 @@ pub(super) struct Family {
     /// The id of the command, and of its process group if it has its own. `None` once both have
     /// ended, because an unrelated process can then get that id.
     command: Option<Pid>,
-    descriptor: Descriptor,
+    /// `None` with `--close`.
+    descriptor: Option<Descriptor>,
     znode: Znode,
     /// The members that were found earlier. They stay members when their parents end.
     known: BTreeSet<(Pid, Start)>,
@@ -65,7 +66,7 @@ struct Search {
 impl Family {
     pub(super) fn new(
         command: Pid,
-        descriptor: Descriptor,
+        descriptor: Option<Descriptor>,
         reader: Option<Reader>,
         znode: Znode,
     ) -> Self {
@@ -173,7 +174,7 @@ impl Family {
     }
 
     fn without_daemons(&self, mut all: Vec<Process>) -> Vec<Process> {
-        let has_descriptor = |one: &Process| self.descriptor.is_open_in(one.id);
+        let has_descriptor = |one: &Process| self.has_descriptor(one);
         let members = extract_with_descendants(&mut all, |one| {
             self.is_known(one) || self.is_in_group(one) || has_descriptor(one) == Some(true)
         });
@@ -188,7 +189,7 @@ impl Family {
     /// Returns whether a process has inherited the descriptor, or the command's variables. An empty
     /// environment gives `None`, because Linux also shows it during `exec`.
     fn is_marked(&self, process: &Process) -> Option<bool> {
-        if self.descriptor.is_open_in(process.id) == Some(true) {
+        if self.has_descriptor(process) == Some(true) {
             return Some(true);
         }
 
@@ -201,6 +202,11 @@ impl Family {
         let marks = [format!("{SUPERVISOR}={supervisor}"), format!("{TOKEN}={token}")];
         let entries = || all.split(|byte| *byte == 0);
         Some(marks.iter().all(|mark| entries().any(|entry| entry == mark.as_bytes())))
+    }
+
+    /// Returns whether a process has the descriptor, or `None` if the system does not tell.
+    fn has_descriptor(&self, process: &Process) -> Option<bool> {
+        self.descriptor.map_or(Some(false), |descriptor| descriptor.is_open_in(process.id))
     }
 
     fn is_known(&self, process: &Process) -> bool {
@@ -287,7 +293,7 @@ pub(super) mod tests {
             token: 1,
             adopts_only_members: false,
         };
-        Family::new(command, Descriptor { number: 0, inode: 0 }, None, znode)
+        Family::new(command, None, None, znode)
     }
 
     /// Starts a process in its own group that runs until its input ends.

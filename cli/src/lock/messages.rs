@@ -26,8 +26,8 @@ pub(super) enum Report {
 /// A message from the process that runs the command to the process that holds the lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Instruction {
-    /// The command was started as this process, and has inherited this descriptor.
-    Started { command: Pid, descriptor: Descriptor },
+    /// The command was started as this process, and has inherited this descriptor, if any.
+    Started { command: Pid, descriptor: Option<Descriptor> },
     /// The command has ended. It has succeeded if it has exited with 0, and was not asked to end.
     Release { has_succeeded: bool },
 }
@@ -68,9 +68,13 @@ impl Instruction {
                 let mut numbers = rest.split(' ');
                 // For `kill`, lower ids mean whole groups, or all processes.
                 let command = numbers.next()?.parse().ok().filter(|id| *id > 1)?;
-                let number = numbers.next()?.parse().ok()?;
-                let inode = numbers.next()?.parse().ok()?;
-                let descriptor = Descriptor { number, inode };
+                let descriptor = match numbers.next() {
+                    Some(number) => {
+                        let inode = numbers.next()?.parse().ok()?;
+                        Some(Descriptor { number: number.parse().ok()?, inode })
+                    }
+                    None => None,
+                };
                 Some(Self::Started { command: Pid::from_raw(command), descriptor })
             }
             Some(("release", "succeeded")) => Some(Self::Release { has_succeeded: true }),
@@ -98,7 +102,8 @@ impl fmt::Display for Report {
 impl fmt::Display for Instruction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Started { command, descriptor } => {
+            Self::Started { command, descriptor: None } => write!(f, "started {command}"),
+            Self::Started { command, descriptor: Some(descriptor) } => {
                 write!(f, "started {command} {} {}", descriptor.number, descriptor.inode)
             }
             Self::Release { has_succeeded: true } => f.write_str("release succeeded"),
@@ -126,8 +131,9 @@ mod tests {
         for instruction in [
             Instruction::Started {
                 command: Pid::from_raw(4711),
-                descriptor: Descriptor { number: 10, inode: 815 },
+                descriptor: Some(Descriptor { number: 10, inode: 815 }),
             },
+            Instruction::Started { command: Pid::from_raw(4711), descriptor: None },
             Instruction::Release { has_succeeded: true },
             Instruction::Release { has_succeeded: false },
         ] {

@@ -66,7 +66,8 @@ if no server replies. The lock is then free when the session ends, at the latest
 
 If the command exits with 0 and leaves processes behind, the lock is held until they have ended. If
 it fails, they are terminated. Neither applies to a daemon: a process that has left the command's
-process group, and has closed the descriptor whose number is in ZNODE_LOCK_FD.
+process group, and has closed the descriptor that the command inherits. With --close, there is no
+such descriptor, and a success releases the lock at once. Use it if a process must outlast the lock.
 
 With --cooldown, a command that exits with 0 is recorded in the node PATH-cooldown. A later call
 waits for the lock as usual. It then skips the command if the two calls asked for the lock less than
@@ -87,6 +88,7 @@ Examples:
   znode lock /locks/backup -- backup.sh --full
   znode lock --cooldown 12h --timeout 2h /locks/backup -- backup.sh   # daily cron job on many hosts
   znode lock --no-wait -E 0 /locks/sync -- sync.sh                    # silent if it runs elsewhere
+  znode lock --close /locks/deploy -- restart-server.sh               # the server keeps running
   znode lock --permits 3 /locks/downloads -- wget https://example.com/file")]
 pub(crate) struct Lock {
     /// The lock's node; if it does not exist, it is created with its parent's ACL
@@ -133,6 +135,10 @@ struct RunArgs {
     /// The grace period: how long the command may take to exit after SIGTERM
     #[arg(long, value_name = "TIME", default_value = "3s", value_parser = duration)]
     grace: Duration,
+    /// Releases the lock as soon as the command exits with 0, and lets its other processes run on.
+    /// Passes no descriptor to the command
+    #[arg(long)]
+    close: bool,
     /// The session timeout: how long others wait for the lock after this machine has crashed. The
     /// lock survives disconnections that are several times shorter; default: the session_timeout
     /// setting, or 30s

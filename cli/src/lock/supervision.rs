@@ -5,6 +5,7 @@
 //!
 //! The command's own process can end before the others that it has started, its *leftovers*. The
 //! lock is held until they have ended, too. Whether they are asked to end depends on the [`Exit`].
+//! With `--close`, a success ends the supervision instead, and the leftovers run on.
 
 use std::time::Duration;
 

@@ -52,14 +52,20 @@ struct Locked {
 
 impl Locked {
     async fn start(fixture: &Fixture, has_terminal: bool, script: &str) -> Self {
-        Self::start_after(fixture, has_terminal, "", script).await
+        Self::start_with(fixture, has_terminal, "", "", script).await
+    }
+
+    /// Starts the script with `--close`.
+    async fn closing(fixture: &Fixture, has_terminal: bool, script: &str) -> Self {
+        Self::start_with(fixture, has_terminal, "", "--close", script).await
     }
 
     /// `prelude` runs in the shell that `znode` then replaces.
-    async fn start_after(
+    async fn start_with(
         fixture: &Fixture,
         has_terminal: bool,
         prelude: &str,
+        options: &str,
         script: &str,
     ) -> Self {
         let (reader, work) = io::pipe().unwrap();
@@ -72,7 +78,7 @@ impl Locked {
         let open_terminal = if has_terminal { r#": <> "$TERMINAL";"# } else { "" };
         let line = format!(
             r#"{open_terminal} ({prelude}
-            exec "$ZNODE" lock --grace 100ms --cooldown 1h /l -- bash -c "$0")
+            exec "$ZNODE" lock {options} --grace 100ms --cooldown 1h /l -- bash -c "$0")
             echo "code $?"; read line"#
         );
         let script = format!("echo $PPID $$; {script}");
@@ -261,7 +267,6 @@ async fn wait_for_a_background_worker_ends_without_success_after_a_signal_or_a_l
     }
 }
 
-/// The line that starts the daemon is the one in the manual.
 #[tokio::test]
 async fn daemon_is_neither_awaited_nor_ended_with_the_other_leftovers() {
     for (has_terminal, code) in [(false, 0), (true, 0), (false, 3), (true, 3)] {
@@ -277,11 +282,86 @@ async fn daemon_is_neither_awaited_nor_ended_with_the_other_leftovers() {
         lock.proceed().await;
 
         if code == 0 {
-            assert!(lock.awaited().await.ends_with(&format!("\"/l\": {worker} (sh)")));
+            let end = format!("\"/l\": {worker} (sh); --close would let them outlast the lock");
+            assert!(lock.awaited().await.ends_with(&end));
             signal(worker.parse().unwrap(), "-KILL");
         }
         assert_eq!(lock.code().await, code);
         assert!(runs(&daemon) && !runs(&worker), "{code}, {has_terminal}");
+    }
+}
+
+#[tokio::test]
+async fn close_leaves_the_workers_of_a_successful_script_running() {
+    let ways = [
+        r#"nohup sh -c "$WORKER" &"#,
+        r#"setsid sh -c "$WORKER" &"#,
+        r#""$ZNODE" lock --close /inner -- sh -c 'sh -c "$WORKER" &';"#,
+        r#""$ZNODE" elect --close /inner -- sh -c 'sh -c "$WORKER" &';"#,
+    ];
+    for (has_terminal, way) in both(&ways) {
+        let fixture = Fixture::start().await;
+        let mutex = Mutex::new(&fixture.client().await, "/l");
+        let mut lock = Locked::closing(&fixture, has_terminal, &format!("{way} read line")).await;
+        let worker = lock.shell.line().await;
+        lock.proceed().await;
+
+        assert_eq!(lock.code().await, 0, "{way}");
+        let _guard = soon(mutex.try_lock()).await.unwrap();
+        assert!(runs(&worker) && has_recorded_success(&fixture).await, "{way}, {has_terminal}");
+    }
+}
+
+#[tokio::test]
+async fn close_passes_no_descriptor() {
+    let prelude = r#"export ZNODE_LOCK_FD=outer BEFORE="$(ls /proc/self/fd)""#;
+    let script = r#"echo "${ZNODE_LOCK_FD+set}"; test "$(ls /proc/self/fd)" = "$BEFORE"; echo $?"#;
+    for (options, expected) in [("", ["set", "1"]), ("--close", ["", "0"])] {
+        let fixture = Fixture::start().await;
+        let mut lock = Locked::start_with(&fixture, false, prelude, options, script).await;
+        assert_eq!([lock.shell.line().await, lock.shell.line().await], expected, "{options}");
+        assert_eq!(lock.code().await, 0);
+    }
+}
+
+#[tokio::test]
+async fn close_spares_only_the_daemons_of_a_failed_script() {
+    let fixture = Fixture::start().await;
+    let script = r#"setsid sh -c "$WORKER" & read line; sh -c "$WORKER" & read line; exit 3"#;
+    for has_terminal in [false, true] {
+        let mut lock = Locked::closing(&fixture, has_terminal, script).await;
+        let daemon = lock.shell.line().await;
+        lock.proceed().await;
+        let worker = lock.shell.line().await;
+        lock.proceed().await;
+
+        assert_eq!(lock.code().await, 3);
+        assert!(runs(&daemon) && !runs(&worker), "{has_terminal}");
+        assert!(!lock.shell.message_with("has failed; terminating").await.contains("--close"));
+    }
+}
+
+/// The script exits with 0 after SIGTERM, which is no success.
+#[tokio::test]
+async fn close_spares_no_worker_after_a_loss_or_a_signal() {
+    let fixture = Fixture::start().await;
+    let client = fixture.client().await;
+    let script = r#"trap 'exit 0' TERM; setsid sh -c "trap '' TERM; $WORKER" & wait"#;
+    for (name, code) in [(None, 125), (Some("-KILL"), 137), (Some("-TERM"), 0)] {
+        let mut lock = Locked::closing(&fixture, false, script).await;
+        let worker = lock.shell.line().await;
+        match name {
+            Some(name) => signal(lock.znode, name),
+            None => take_lock_away(&client).await,
+        }
+        if name == Some("-TERM") {
+            assert!(lock.awaited().await.ends_with(&format!("{worker} (sh)")));
+            lock.work = None;
+        }
+
+        assert_eq!(lock.code().await, code);
+        let _guard = soon(Mutex::new(&client, "/l").lock()).await.unwrap();
+        assert!(!runs(&worker) && !has_recorded_success(&fixture).await, "{name:?}");
     }
 }
 
@@ -294,7 +374,7 @@ async fn processes_that_the_script_has_not_started_get_no_signal() {
     let prelude = r#"{ read line < "$WORK"; (sh -c "$WORKER" &); exec sh -c "$WORKER"; } &"#;
     for has_terminal in [false, true] {
         let script = format!("read line; {DETACHED}; true");
-        let mut lock = Locked::start_after(&fixture, has_terminal, prelude, &script).await;
+        let mut lock = Locked::start_with(&fixture, has_terminal, prelude, "", &script).await;
         lock.work.as_mut().unwrap().write_all(b"\n").unwrap();
         let strangers = [lock.shell.line().await, lock.shell.line().await];
         lock.proceed().await;
