@@ -312,6 +312,31 @@ fn idle_and_busy_holders_keep_their_locks_through_a_killed_and_a_frozen_leader()
     }
 }
 
+/// Between two pauses, the only reply is that to the session's own `sync`.
+#[test]
+fn guard_survives_pauses_between_which_the_leader_replies() {
+    for seed in 1..=size(3, 20) {
+        like_apache(seed).run(|world| async move {
+            let process = world.clone();
+            let holder = world.spawn(async move {
+                let client = process.connect_with(ConnectOptions::new().for_service()).await;
+                let guard = Mutex::new(&client.unwrap(), "/lock").lock().await.unwrap();
+                guard.lost().await
+            });
+            sleep(40 * SECOND).await; // virtual: the clock is paused
+            world.random_pause(10 * SECOND).await;
+
+            for _ in 0..4 {
+                world.apply(Fault::PauseClient(0)).await;
+                sleep(10 * SECOND).await; // virtual: the clock is paused
+                world.apply(Fault::ResumeClient(0)).await;
+                sleep(SECOND).await; // virtual: the clock is paused
+            }
+            assert!(!holder.is_finished(), "{:?}", holder.await);
+        });
+    }
+}
+
 /// Keeps the first client from the servers for longer than a default guard trusts its session, but
 /// not for so long that the session expires.
 async fn outage_that_the_session_survives(world: &World) {
