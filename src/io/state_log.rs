@@ -1,9 +1,9 @@
 //! Writes one log line for each state that a session enters, and for each long backoff.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::shared::Shared;
+use super::warnings::warn_of_keeper;
 use crate::hosts::connect_string::HostPort;
 use crate::proto::SessionId;
 use crate::session::{Ending, Established};
@@ -28,16 +28,7 @@ pub(super) fn log_state(state: State, ending: Option<Ending>, shared: &Shared, s
         }
     };
 
-    if shared.established().ends_with_connection()
-        && !shared.has_warned_of_keeper.swap(true, Ordering::Relaxed)
-    {
-        tracing::warn!(
-            %session_id,
-            %server,
-            "this server looks like ClickHouse Keeper, which is not supported; caches may stay \
-             old, and each lost connection ends the session"
-        );
-    }
+    warn_of_keeper(shared, server);
 
     match state {
         State::Connecting => tracing::debug!(%session_id, "connecting"),

@@ -14,8 +14,8 @@ use znode_recipes::{
     LostReason, MultiLock, Mutex, Partitioner, PeriodicJob, Queue, ReadWriteLock, ReentrantGuard,
     Semaphore, ShareState,
 };
-use znode_testing::{Fault, Simulation, TestingServer, World};
-use znode_tests::support::{Wire, size};
+use znode_testing::{Fault, InstanceSpec, Simulation, TestingServer, World};
+use znode_tests::support::{Capture, Wire, size};
 
 use crate::SECOND;
 
@@ -586,5 +586,33 @@ fn frozen_follower_pauses_the_writes_of_a_default_client_for_less_than_seven_sec
             let pause = (world.elapsed() - began_at).as_millis();
             assert!((3_000..pause_max).contains(&pause), "{pause} ms after {idle:?}");
         });
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn default_guard_warns_once_if_the_servers_shorten_the_timeout_below_thirty_seconds() {
+    for (requested, limit, lock_options, warnings) in [
+        (30, 20, LockOptions::new(), 1),
+        (10, 4, LockOptions::new(), 1),
+        (10, 20, LockOptions::new(), 0),
+        (60, 30, LockOptions::new(), 0),
+        (30, 20, LockOptions::new().strict(), 0),
+        (30, 20, LockOptions::new().fenced(), 0),
+    ] {
+        let spec = InstanceSpec::new().session_timeout_limits(4 * SECOND, limit * SECOND);
+        let server = TestingServer::start_with(spec).await.unwrap();
+        let (log, _capturing) = Capture::up_to(tracing::Level::WARN.into());
+
+        // A supervisor opens all its sessions with the same options.
+        let options =
+            ConnectOptions::new().connector(server.connector()).session_timeout(requested * SECOND);
+        for _ in 0..2 {
+            let client = options.clone().connect(&server.connect_string()).await.unwrap();
+            let mutex = Mutex::new(&client, "/lock").with_options(lock_options.clone());
+            mutex.lock().await.unwrap().release().await.unwrap();
+        }
+
+        let count = log.text().matches("maxSessionTimeout").count();
+        assert_eq!(count, warnings, "{limit} s of {requested} s: {lock_options:?}");
     }
 }

@@ -256,7 +256,7 @@ impl ConnectOptions {
         shared.tick = self.tick;
         shared.fail_fast = self.fail_fast;
         shared.purpose = self.purpose;
-        shared.has_warned_of_keeper = Arc::clone(&self.has_warned_of_keeper);
+        shared.warnings = Arc::clone(&self.warnings);
         // A certificate or a login adds an identity whose name only the server knows.
         if (is_secure && self.may_have_certificate()) || self.sasl.is_some() {
             shared.locals.get::<Identities>().add_unnamed();

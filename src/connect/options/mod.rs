@@ -22,7 +22,6 @@ mod replace;
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use crate::client::session_ticket::SessionTicket;
@@ -35,6 +34,7 @@ use crate::io::session_file::SessionFile;
 #[cfg(feature = "__tls")]
 use crate::io::tls::TlsOptions;
 use crate::io::transport::Connector;
+use crate::io::warnings::Warnings;
 use crate::sasl::SaslMechanism;
 use crate::session::{History, Limits};
 use crate::tap::WireTap;
@@ -116,7 +116,7 @@ pub struct ConnectOptions {
     pub(crate) runtime: Option<Runtime>,
     pub(crate) purpose: Purpose,
     pub(super) origin: Origin,
-    has_warned_of_keeper: Arc<AtomicBool>,
+    warnings: Arc<Warnings>,
 }
 
 /// The wire tap that gets every frame of the session.
