@@ -5,6 +5,7 @@ use std::cell::Cell;
 use futures::TryStreamExt;
 use tokio::time::{sleep, timeout};
 use znode::{Client, ConnectOptions, CreateMode, ErrorKind, Op, Outcome, Parents, Version};
+use znode_recipes::Cache;
 use znode_testing::{Fault, Simulation};
 use znode_tests::catalogue::USES;
 use znode_tests::support::size;
@@ -86,6 +87,52 @@ fn wide_trees_take_a_round_trip_for_64_nodes_and_deep_ones_for_each_level() {
 
     let [walk, walk_with_data, export, _] = round_trips(&tree(TREE, &[1; 49]));
     assert!(walk <= 50 && walk_with_data <= 50 && export <= 52);
+}
+
+/// Returns the round trips in which a cache reads a tree whose leaves have `len` bytes.
+fn round_trips_of_cache(shape: &[usize], len: usize) -> u128 {
+    let round_trip = 40 * MILLISECOND;
+    let paths = tree(TREE, shape);
+    let data = vec![0; len];
+    let count = Cell::new(0);
+    simulate(async |meter| {
+        for batch in paths.chunks((500_000 / len).clamp(1, 500)) {
+            let ops = batch.iter().map(|path| {
+                let is_leaf = path.matches('/').count() > shape.len();
+                Op::create(path, if is_leaf { &data[..] } else { &[] }, CreateMode::Persistent)
+            });
+            meter.other.multi(ops).await.unwrap();
+        }
+        meter.round_trip.set(round_trip);
+        let client = meter.client().await;
+
+        let began = meter.world.elapsed();
+        let cache = Cache::tree(&client, TREE).start().await.unwrap();
+        assert_eq!(cache.nodes().len(), paths.len());
+        count.set((meter.world.elapsed() - began).as_millis() / round_trip.as_millis());
+        Cost::default()
+    });
+    println!("cache of {shape:?} with {len} bytes: {} round trips", count.get());
+    count.get()
+}
+
+#[test]
+fn cache_fills_a_fast_link_with_small_and_with_large_nodes() {
+    for (shape, len, round_trips_max) in [
+        (&[5][..], 100, 4),
+        (&[250], 100, 4),
+        (&[5000], 100, 9),
+        (&[1200], 5_000, 5),
+        (&[250], 50_000, 5),
+        (&[700], 50_000, 8),
+        (&[40], 900_000, 8),
+        (&[20, 10], 100_000, 8),
+        (&[200, 7, 7], 100, 17),
+        (&[10, 10, 10], 100, 8),
+        (&[2; 10], 100, 22),
+    ] {
+        assert!(round_trips_of_cache(shape, len) <= round_trips_max, "{shape:?}, {len} bytes");
+    }
 }
 
 /// While the walk descends to the wide node, it has time to read much of the later subtree.

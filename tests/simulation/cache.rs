@@ -1,11 +1,12 @@
-//! A cache whose nodes change faster than it can read them.
+//! A cache whose nodes change faster than it can read them, or whose link is slow.
 
 use std::time::Duration;
 
 use futures::{FutureExt, TryStreamExt};
-use znode::{CreateMode, Version};
-use znode_recipes::{Cache, CacheChange};
-use znode_testing::Fault;
+use znode::{CreateMode, Parents, Version};
+use znode_recipes::{Cache, CacheChange, Mutex};
+use znode_testing::{Fault, TestingServer};
+use znode_tests::support::connect_wired;
 
 use crate::{SECOND, simulation};
 
@@ -57,4 +58,33 @@ fn cache_starts_even_if_all_nodes_change_constantly() {
         assert!(reader.stats().reconnects > 0);
         writing.abort();
     });
+}
+
+/// The session's `sync` waits behind the replies to the cache.
+#[tokio::test(start_paused = true)]
+async fn guard_survives_while_its_session_loads_a_cache_over_a_slow_link() {
+    for (parents, children, len) in [(1, 700, 50_000), (1, 40, 900_000), (20, 10, 200_000)] {
+        let server = TestingServer::start().await.unwrap();
+        let (client, wire) = connect_wired(&server).await;
+        let data = vec![0; len];
+        for parent in 0..parents {
+            let parent = format!("/t/{parent}");
+            client.ensure_path(&parent, Parents::Persistent).await.unwrap();
+            for child in 0..children {
+                let path = format!("{parent}/{child}");
+                client.create(&path, &data, CreateMode::Persistent).await.unwrap();
+            }
+        }
+
+        wire.slow(1_000_000);
+        let guard = Mutex::new(&client, "/lock").lock().await.unwrap();
+        let began_at = tokio::time::Instant::now();
+        let loaded = guard.run(Cache::tree(&client, "/t").start()).await;
+        let cache = loaded.unwrap_or_else(|error| panic!("nodes of {len} bytes: {error}")).unwrap();
+        assert_eq!(cache.nodes().len(), 1 + parents + parents * children);
+
+        // The link was never idle.
+        let transfer = Duration::from_micros((parents * children * len) as u64);
+        assert!(began_at.elapsed() < transfer + SECOND, "{:?}", began_at.elapsed());
+    }
 }

@@ -141,6 +141,13 @@ impl CacheBuilder {
     /// If the session ends before all nodes were read, a [supervised](Cache::supervised_tree) cache
     /// continues in the next session. A supervised cache also waits while servers are overloaded.
     ///
+    /// The session's other requests wait behind the cache's reads. So the cache asks at a time only
+    /// for what its link delivers in about a fifteenth of the session timeout, or for 1 MiB if that
+    /// is more. It estimates the size of a node from others at the same depth, beginning with eight
+    /// of them. If many large nodes follow small ones there, the other requests wait for longer,
+    /// and on a slow link, that can cost the session [its
+    /// guards](znode::manual::strict_locks#what-a-guard-costs).
+    ///
     /// # Errors
     /// - `InvalidPath`, before anything is sent;
     /// - `Exhausted` if there are more nodes than [allowed](Self::nodes_max);

@@ -14,6 +14,7 @@ mod entry;
 mod interruption;
 mod node_read;
 mod read_scheduler;
+mod read_window;
 mod scope;
 mod slot;
 
@@ -27,6 +28,7 @@ use self::interruption::SessionHistory;
 pub(super) use self::interruption::{AfterError, Cause, Interruption};
 pub(super) use self::node_read::{ReadJob, ReadKind, ReadOutcome, ReadReply};
 pub(super) use self::read_scheduler::{FinishedRead, ReadScheduler, Request, ScheduledRead};
+pub(super) use self::read_window::Timing;
 pub(super) use self::scope::{PathFilter, Reach, Scope};
 use self::slot::{ReadState, Slot};
 use super::cached_node::CachedNode;
@@ -43,6 +45,8 @@ pub(super) struct Mirror {
     slots: BTreeMap<Arc<str>, Slot>,
     /// The paths of the nodes that have to be read, in order.
     read_queue: VecDeque<Arc<str>>,
+    /// The greatest depth of a node that a list of children has added to the queue.
+    deepest_queued: usize,
     /// The number of times that the mirror was invalidated, because events may have been missed.
     round: u64,
     /// The number of nodes that must be read before the mirror is complete.
@@ -94,6 +98,7 @@ impl Mirror {
             reach,
             slots: BTreeMap::new(),
             read_queue: VecDeque::new(),
+            deepest_queued: 0,
             round: 0,
             stale_count: 0,
             phase: Phase::Filling,

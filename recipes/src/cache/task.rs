@@ -15,7 +15,7 @@ use znode::{AddWatchMode, Client, Error, ErrorKind, PersistentWatcher, ReadOp, R
 use super::denied::DeniedNodes;
 use super::mirror::{
     AfterError, FinishedRead, ReadKind, ReadOutcome, ReadReply, ReadScheduler, Request,
-    ScheduledRead, SessionAtRequest,
+    ScheduledRead, SessionAtRequest, Timing,
 };
 use super::session::Session;
 use super::shared::Shared;
@@ -137,7 +137,8 @@ async fn follow_session(shared: &Shared, session: &Session) -> Result<Infallible
 
         let sent_at = session.snapshot();
         while let Some(request) = next_request(shared, &mut scheduler, sent_at) {
-            in_flight.push(send(session.client.clone(), request).boxed());
+            let is_root = *request.reads[0].job.path == *shared.path;
+            in_flight.push(send(session.client.clone(), request, is_root).boxed());
         }
 
         tokio::select! {
@@ -220,7 +221,7 @@ enum TaskReply {
     /// The result of [`check_denied`].
     Check(Vec<Arc<str>>),
     /// The replies to all reads of a request, or the error of the request.
-    Reads(Request, Result<Vec<ReadReply>, Error>),
+    Reads(Request, Result<(Vec<ReadReply>, Timing), Error>),
 }
 
 impl TaskReply {
@@ -244,8 +245,8 @@ impl TaskReply {
                 }
                 Ok(())
             }
-            Self::Reads(request, Ok(replies)) => {
-                let finished = scheduler.handle_replies(request, replies);
+            Self::Reads(request, Ok((replies, timing))) => {
+                let finished = scheduler.handle_replies(request, replies, timing);
                 for read in &finished {
                     denied.record(&read.job.path, read.outcome.is_denied());
                 }
@@ -369,13 +370,35 @@ async fn probe(session: Session, path: String) -> TaskReply {
     TaskReply::Probe(result.map(|_| sent_at))
 }
 
-/// Sends a request of the scheduler, and returns the replies.
-async fn send(client: Client, request: Request) -> TaskReply {
+/// Sends a request of the scheduler, and returns the replies. `is_root` says whether its first read
+/// concerns the cache's root.
+async fn send(client: Client, request: Request, is_root: bool) -> TaskReply {
+    let began_at = client.runtime().now();
     let replies = match &request.reads[..] {
+        [read] if is_root && read.job.with_children && read.has_unknown_len() => {
+            read_root(&client, &read.job.path).await.map(|reply| vec![reply])
+        }
         [read] => read_single(&client, read).await.map(|reply| vec![reply]),
         reads => read_batch(&client, reads).await,
     };
-    TaskReply::Reads(request, replies)
+
+    let latency = client.runtime().now().saturating_duration_since(began_at);
+    let timing = Timing { latency, session_timeout: client.session_timeout() };
+    TaskReply::Reads(request, replies.map(|replies| (replies, timing)))
+}
+
+/// Reads the data and the children of the root together, and retries until a server replies. Unlike
+/// other nodes, a root usually has children, so this saves a round trip.
+async fn read_root(client: &Client, path: &str) -> Result<ReadReply, Error> {
+    let read_both = || {
+        let data = client.get_data(path);
+        let children = client.get_children(path);
+        async move { Ok((data.await?, children.await?)) }
+    };
+    match client.retry_idempotent(read_both).await {
+        Ok(((data, stat), names)) => Ok(ReadReply::DataAndChildren(Box::from(&*data), stat, names)),
+        Err(error) => error_reply(error),
+    }
 }
 
 /// Sends one read as its own operation, and retries it until a server replies.

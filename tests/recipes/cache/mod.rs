@@ -230,14 +230,14 @@ async fn a_cache_does_not_read_unchanged_data_after_a_reconnect() {
     make(&other, &[ROOT]).await;
     make_children(&other, 50).await;
     let cache = start(Cache::tree(&client, ROOT)).await;
-    // One read of the root, one list of its children, and two multi reads for all children.
+    // One read of the root, one list of its children, and three multi reads for all children.
     let reads = [OpCode::GetData, OpCode::GetChildren, OpCode::MultiRead];
     let read = || reads.map(|op| wire.count(op));
-    assert_eq!(read(), [1, 1, 2]);
+    assert_eq!(read(), [1, 1, 3]);
     let mut changes = cache.changes();
     reconnect(&client, &wire).await;
     assert_eq!(next(&mut changes).await, "Resynced");
-    assert_eq!((wire.count(OpCode::Exists), read()), (51, [1, 2, 2]));
+    assert_eq!((wire.count(OpCode::Exists), read()), (51, [1, 2, 3]));
     soon(other.set_data("/cached/7", "new", Version::ANY)).await.unwrap();
     assert_eq!(next(&mut changes).await, "changed /cached/7 new");
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use znode::Zxid;
 
+use super::read_window::{SAMPLES_MAX, depth};
 use super::slot::{ReadState, Slot};
 use super::{Mirror, Phase};
 
@@ -58,7 +59,20 @@ impl Mirror {
         if is_stale {
             self.stale_count += new_children.len();
         }
-        self.read_queue.extend(new_children);
+        self.queue_children(new_children);
+    }
+
+    /// Queues the first reads of a node's children. The first ones at a new depth go ahead of all
+    /// others, so that the size of such nodes is known by the time that the rest is due.
+    fn queue_children(&mut self, mut children: Vec<Arc<str>>) {
+        let Some(depth) = children.first().map(|child| depth(child)) else { return };
+        if depth > self.deepest_queued {
+            self.deepest_queued = depth;
+            for sample in children.drain(..children.len().min(SAMPLES_MAX)).rev() {
+                self.read_queue.push_front(sample);
+            }
+        }
+        self.read_queue.extend(children);
     }
 }
 

@@ -37,6 +37,8 @@ pub(in crate::cache) enum ReadReply {
     Exists(Stat),
     Data(Box<[u8]>, Stat),
     Children(Vec<String>),
+    /// The reply to a read of the data, and to a list that was sent right behind that read.
+    DataAndChildren(Box<[u8]>, Stat, Vec<String>),
 }
 
 /// The result of reading a node.
@@ -105,6 +107,14 @@ impl NodeRead {
             ReadReply::Missing => return ReadStep::Done(ReadOutcome::Missing),
             ReadReply::Refused(error) => return self.handle_refusal(error),
             ReadReply::Children(children) => return ReadStep::Done(self.finish(Some(children))),
+            ReadReply::DataAndChildren(data, stat, children) => {
+                return match self.handle_reply(ReadReply::Data(data, stat)) {
+                    ReadStep::Send(ReadKind::Children) => {
+                        ReadStep::Done(self.finish(Some(children)))
+                    }
+                    step => step,
+                };
+            }
             ReadReply::Exists(stat) => stat,
             ReadReply::Data(data, stat) => {
                 self.data = Some(data);

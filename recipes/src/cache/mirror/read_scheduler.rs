@@ -3,20 +3,21 @@
 //!
 //! The scheduler is sans-IO. A request costs a server far more work than each read in it, so many
 //! reads are sent in one request. The length of the reply is estimated from earlier replies, so the
-//! first batches are small.
+//! first batches are small. The [`ReadWindow`] limits the bytes of all replies together.
 
 use std::collections::VecDeque;
 
 use znode::Stat;
 
 use super::node_read::{NodeRead, ReadJob, ReadKind, ReadOutcome, ReadReply, ReadStep};
+use super::read_window::{ReadWindow, Reservation, Timing};
 use super::{Connection, Mirror, SessionAtRequest};
 
 /// The maximum number of requests in flight. Other requests of the session have to wait for them.
 const REQUESTS_MAX: usize = 256;
 
 /// The maximum number of reads in flight. A server replies to this many within a few milliseconds.
-/// While the length of replies is unknown, `REQUESTS_MAX` is the limit.
+/// While little is known about the length of replies, `REQUESTS_MAX` is the limit.
 const READS_MAX: usize = 1024;
 
 /// The initial limit for the number of reads in a batch.
@@ -50,6 +51,9 @@ const LOSSES_MAX: u32 = 3;
 pub(in crate::cache) struct ReadScheduler {
     /// Reads that have left the mirror's queue and wait for their next request.
     pending: VecDeque<ScheduledRead>,
+    /// The next new read, while it waits for the samples that tell how long its reply will be.
+    unestimated: Option<ScheduledRead>,
+    window: ReadWindow,
     requests_in_flight: usize,
     reads_in_flight: usize,
     /// The maximum number of reads in the next request.
@@ -77,6 +81,8 @@ pub(in crate::cache) struct ScheduledRead {
     pub(in crate::cache) job: ReadJob,
     pub(in crate::cache) kind: ReadKind,
     progress: NodeRead,
+    /// Whether the next reply is one of the window's samples.
+    is_sample: bool,
     /// The state of the session when it began to read this node.
     sent_at: SessionAtRequest,
 }
@@ -86,6 +92,7 @@ pub(in crate::cache) struct ScheduledRead {
 pub(in crate::cache) struct Request {
     pub(in crate::cache) reads: Vec<ScheduledRead>,
     connection: Connection,
+    reservation: Reservation,
 }
 
 /// A node that was read, with the outcome.
@@ -100,6 +107,8 @@ impl ReadScheduler {
     pub(in crate::cache) fn new() -> Self {
         Self {
             pending: VecDeque::new(),
+            unestimated: None,
+            window: ReadWindow::new(),
             requests_in_flight: 0,
             reads_in_flight: 0,
             batch_size: BATCH_SIZE_FIRST,
@@ -121,7 +130,10 @@ impl ReadScheduler {
     ) -> Option<Request> {
         // Until the batches have their full size, little is known about the length of replies.
         let reads_max = if self.batch_size < BATCH_SIZE_MAX { REQUESTS_MAX } else { READS_MAX };
-        if self.requests_in_flight == REQUESTS_MAX || self.reads_in_flight >= reads_max {
+        if self.requests_in_flight == REQUESTS_MAX
+            || self.reads_in_flight >= reads_max
+            || self.window.is_full()
+        {
             return None;
         }
 
@@ -129,7 +141,7 @@ impl ReadScheduler {
         let mut reply_len = 0;
         while reads.len() < self.batch_limit() {
             let Some(read) = self.next_read(mirror, sent_at) else { break };
-            reply_len += self.reply_len(&read);
+            reply_len += read.reply_len(self.data_len_estimate);
             // The first read is always taken, so that one which fits into no batch is sent alone.
             if let Some(first) = reads.first()
                 && (!first.can_batch() || !read.can_batch() || reply_len > REPLY_LEN_MAX)
@@ -152,9 +164,16 @@ impl ReadScheduler {
             }
         }
 
+        // A batch has to allow for the longest nodes. Over a whole window, lengths average out.
+        let mean_reply_len = |read: &ScheduledRead| {
+            read.reply_len(self.window.data_len(&read.job.path).unwrap_or(0))
+        };
+        let len = reads.iter().map(mean_reply_len).sum();
+        let reservation = self.window.reserve(len);
+
         self.requests_in_flight += 1;
         self.reads_in_flight += reads.len();
-        Some(Request { reads, connection: sent_at.connection })
+        Some(Request { reads, connection: sent_at.connection, reservation })
     }
 
     /// Processes the replies to the reads of a request, in order. Returns the nodes that were read
@@ -163,8 +182,11 @@ impl ReadScheduler {
         &mut self,
         request: Request,
         replies: Vec<ReadReply>,
+        timing: Timing,
     ) -> Vec<FinishedRead> {
         self.release(&request);
+        let len = replies.iter().map(received_len).sum();
+        self.window.record_reply(request.reservation, len, timing);
 
         let count = request.reads.len();
         if count > 1 {
@@ -176,11 +198,7 @@ impl ReadScheduler {
             self.batch_size = (self.batch_size * 2).min(BATCH_SIZE_MAX);
         }
 
-        let data_lens = replies.iter().filter_map(|reply| match reply {
-            ReadReply::Data(_, stat) => Some(to_len(stat.data_length)),
-            _ => None,
-        });
-        if let Some(longest) = data_lens.max() {
+        if let Some(longest) = replies.iter().filter_map(data_len).max() {
             // After a single long reply, the estimate returns to normal within a few dozen
             // requests.
             let decayed = self.data_len_estimate - self.data_len_estimate / 8;
@@ -189,6 +207,13 @@ impl ReadScheduler {
 
         let mut finished = Vec::with_capacity(count);
         for (mut read, reply) in request.reads.into_iter().zip(replies) {
+            if read.has_unknown_len() {
+                self.window.record_data_len(&read.job.path, data_len(&reply).unwrap_or(0));
+            }
+            if std::mem::take(&mut read.is_sample) {
+                self.window.end_sample();
+            }
+
             match read.progress.handle_reply(reply) {
                 ReadStep::Send(kind) => self.pending.push_back(ScheduledRead { kind, ..read }),
                 ReadStep::Done(outcome) => {
@@ -238,8 +263,17 @@ impl ReadScheduler {
         if let Some(read) = self.pending.pop_front() {
             return Some(read);
         }
-        let job = mirror.next_job()?;
-        Some(ScheduledRead::new(job, sent_at))
+        let mut read = match self.unestimated.take() {
+            Some(read) => ScheduledRead { sent_at, ..read },
+            None => ScheduledRead::new(mirror.next_job()?, sent_at),
+        };
+
+        read.is_sample = read.has_unknown_len() && self.window.data_len(&read.job.path).is_none();
+        if read.is_sample && !self.window.try_begin_sample() {
+            self.unestimated = Some(read);
+            return None;
+        }
+        Some(read)
     }
 
     fn batch_limit(&self) -> usize {
@@ -253,24 +287,31 @@ impl ReadScheduler {
     fn release(&mut self, request: &Request) {
         self.requests_in_flight -= 1;
         self.reads_in_flight -= request.reads.len();
-    }
-
-    /// Returns the estimated length of the reply to a read, in bytes.
-    fn reply_len(&self, read: &ScheduledRead) -> usize {
-        let content_len = match (read.kind, read.progress.stat()) {
-            (ReadKind::Data, Some(stat)) => to_len(stat.data_length),
-            (ReadKind::Data, None) => self.data_len_estimate,
-            (ReadKind::Children, Some(stat)) => to_len(stat.num_children).saturating_mul(NAME_LEN),
-            (ReadKind::Children, None) | (ReadKind::Exists, _) => 0,
-        };
-        content_len.saturating_add(RESULT_HEADER_LEN + Stat::LEN)
+        self.window.release(request.reservation);
     }
 }
 
 impl ScheduledRead {
     fn new(job: ReadJob, sent_at: SessionAtRequest) -> Self {
         let (progress, kind) = NodeRead::new(&job);
-        Self { job, kind, progress, sent_at }
+        Self { job, kind, progress, is_sample: false, sent_at }
+    }
+
+    /// Returns whether this reads the data of a node whose metadata is unknown.
+    pub(in crate::cache) fn has_unknown_len(&self) -> bool {
+        self.kind == ReadKind::Data && self.progress.stat().is_none()
+    }
+
+    /// Returns the estimated length of the reply, in bytes. Data of unknown length counts as
+    /// `data_len_estimate`.
+    fn reply_len(&self, data_len_estimate: usize) -> usize {
+        let content_len = match (self.kind, self.progress.stat()) {
+            (ReadKind::Data, Some(stat)) => to_len(stat.data_length),
+            (ReadKind::Data, None) => data_len_estimate,
+            (ReadKind::Children, Some(stat)) => to_len(stat.num_children).saturating_mul(NAME_LEN),
+            (ReadKind::Children, None) | (ReadKind::Exists, _) => 0,
+        };
+        content_len.saturating_add(RESULT_HEADER_LEN + Stat::LEN)
     }
 
     /// Returns whether this read can be part of a batch at no extra cost. A batch cannot read
@@ -284,6 +325,28 @@ impl ScheduledRead {
     }
 }
 
+/// Returns the length of the data in a reply as the server has sent it, which may be compressed.
+fn data_len(reply: &ReadReply) -> Option<usize> {
+    match reply {
+        ReadReply::Data(_, stat) | ReadReply::DataAndChildren(_, stat, _) => {
+            Some(to_len(stat.data_length))
+        }
+        _ => None,
+    }
+}
+
+/// Returns about how many bytes the server has sent for a reply.
+fn received_len(reply: &ReadReply) -> usize {
+    let (stat_len, names) = match reply {
+        ReadReply::Missing | ReadReply::Refused(_) => (0, &[][..]),
+        ReadReply::Exists(_) | ReadReply::Data(..) => (Stat::LEN, &[][..]),
+        ReadReply::Children(names) => (0, &names[..]),
+        ReadReply::DataAndChildren(_, _, names) => (Stat::LEN, &names[..]),
+    };
+    let names_len: usize = names.iter().map(|name| size_of::<i32>() + name.len()).sum();
+    RESULT_HEADER_LEN + stat_len + names_len + data_len(reply).unwrap_or(0)
+}
+
 /// Converts a length in a server's reply. A negative one counts as zero.
 fn to_len(length: i32) -> usize {
     usize::try_from(length).unwrap_or(0)
@@ -291,8 +354,14 @@ fn to_len(length: i32) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
+    use crate::cache::mirror::read_window::SAMPLES_MAX;
     use crate::cache::mirror::{Reach, Scope};
+
+    const FAST: Timing =
+        Timing { latency: Duration::from_micros(100), session_timeout: Duration::from_secs(30) };
 
     const FIRST: SessionAtRequest = SessionAtRequest { zxid: znode::Zxid(1), connection: on(1) };
 
@@ -300,8 +369,8 @@ mod tests {
         Connection { session: 0, state }
     }
 
-    /// Returns a mirror that has read its root and knows the names of `children` children, and its
-    /// scheduler.
+    /// Returns a mirror that knows the names of its root's `children` children and has read the
+    /// samples among them, and its scheduler.
     fn with_children(children: usize) -> (ReadScheduler, Mirror) {
         let reach = Reach::new("/r", Scope::Tree);
         let (mut scheduler, mut mirror) = (ReadScheduler::new(), Mirror::new(reach.into()));
@@ -309,14 +378,19 @@ mod tests {
         let num_children = i32::try_from(children).unwrap();
         let root = scheduler.next_request(&mut mirror, FIRST).unwrap();
         let stat = Stat { num_children, ..Stat::default() };
-        assert!(
-            scheduler.handle_replies(root, vec![ReadReply::Data(Box::default(), stat)]).is_empty()
-        );
+        let data = ReadReply::Data(Box::default(), stat);
+        assert!(scheduler.handle_replies(root, vec![data], FAST).is_empty());
         let list = scheduler.next_request(&mut mirror, FIRST).unwrap();
         assert_eq!((list.reads.len(), list.reads[0].kind), (1, ReadKind::Children));
         let names = (0..children).map(|child| format!("{child:05}")).collect();
-        let finished = scheduler.handle_replies(list, vec![ReadReply::Children(names)]);
+        let finished = scheduler.handle_replies(list, vec![ReadReply::Children(names)], FAST);
         apply(&mut mirror, finished);
+
+        let mut samples = all(&mut scheduler, &mut mirror, 1);
+        assert_eq!(batch_sizes(&samples), [SAMPLES_MAX]);
+        reply(&mut scheduler, &mut mirror, samples.pop_front().unwrap(), 100);
+        // Like a server that has not replied to a batch yet.
+        scheduler.multi_read = ReadScheduler::new().multi_read;
         (scheduler, mirror)
     }
 
@@ -339,7 +413,7 @@ mod tests {
     ) {
         let stat = Stat { data_length, ..Stat::default() };
         let replies = request.reads.iter().map(|_| ReadReply::Data(Box::default(), stat)).collect();
-        let finished = scheduler.handle_replies(request, replies);
+        let finished = scheduler.handle_replies(request, replies, FAST);
         apply(mirror, finished);
     }
 
@@ -396,7 +470,7 @@ mod tests {
             [(ReadKind::Data, true), (ReadKind::Children, true), (ReadKind::Exists, false)]
         {
             read.kind = kind;
-            assert_eq!(scheduler.reply_len(&read) > REPLY_LEN_MAX, is_long, "{kind:?}");
+            assert_eq!(read.reply_len(0) > REPLY_LEN_MAX, is_long, "{kind:?}");
         }
     }
 

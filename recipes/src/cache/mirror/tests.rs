@@ -293,7 +293,7 @@ impl Pair {
             None => self.scheduler.handle_loss(request),
             Some(replies) => {
                 for FinishedRead { job, sent_at, outcome } in
-                    self.scheduler.handle_replies(request, replies)
+                    self.scheduler.handle_replies(request, replies, Timing::default())
                 {
                     self.mirror.handle_read(&job, outcome, sent_at, &mut out);
                 }
