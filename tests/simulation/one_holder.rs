@@ -7,12 +7,13 @@ use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex as Cell};
 use std::time::{Duration, SystemTime};
 
+use futures::FutureExt;
 use tokio::time::{sleep, timeout};
 use znode::{Client, ConnectOptions, Parents, Version};
 use znode_recipes::{
-    ColdStandby, Guard, HotStandby, LeaderLatch, LeaderSelector, LockErrorKind, LockOptions,
-    LostReason, MultiLock, Mutex, Partitioner, PeriodicJob, Queue, ReadWriteLock, ReentrantGuard,
-    Semaphore, ShareState,
+    Candidacy, ColdStandby, Guard, HotStandby, LeaderEvent, LeaderLatch, LeaderSelector,
+    LockOptions, LostReason, MultiLock, Mutex, Partitioner, PeriodicJob, Queue, ReadWriteLock,
+    ReentrantGuard, Semaphore, ShareState,
 };
 use znode_testing::{Fault, InstanceSpec, Simulation, TestingServer, World};
 use znode_tests::support::{Capture, Wire, size};
@@ -35,6 +36,7 @@ enum Way {
     MultiLock,
     IsLeader,
     Epoch,
+    Events,
     Selector,
     HotStandby,
     ColdStandby,
@@ -46,7 +48,7 @@ enum Way {
     DeliveryLost,
 }
 
-const WAYS: [Way; 19] = [
+const WAYS: [Way; 20] = [
     Way::Run,
     Way::Lost,
     Way::State,
@@ -57,6 +59,7 @@ const WAYS: [Way; 19] = [
     Way::MultiLock,
     Way::IsLeader,
     Way::Epoch,
+    Way::Events,
     Way::Selector,
     Way::HotStandby,
     Way::ColdStandby,
@@ -160,6 +163,13 @@ async fn instance(way: Way, id: &str, client: Client, steps: Steps) -> Option<()
                     sleep(STEP).await; // virtual: the clock is paused
                 }
             }
+        }
+        Way::Events => {
+            let candidacy = LeaderLatch::new(&client, path).join();
+            candidacy.until_leader().await.ok()?;
+            let mut events = candidacy.events();
+            let goes_on = |event| !matches!(event, LeaderEvent::Deposed { .. });
+            steps.until(async { while events.recv().await.is_some_and(goes_on) {} }).await;
         }
         Way::Selector => LeaderSelector::new(&client, path).run(lead).await.ok()?,
         Way::HotStandby => {
@@ -364,20 +374,58 @@ async fn holder_and_waiter(
 }
 
 #[test]
-fn node_of_an_overdue_guard_stays_until_its_holder_is_told() {
+fn outage_heals_if_the_holder_neither_asks_nor_awaits() {
     like_apache(1).run(|world| async move {
         let (guard, waiter) = holder_and_waiter(&world, LockOptions::new()).await;
         assert!(guard.state().is_held());
-        outage_that_the_session_survives(&world).await;
-        assert!(format!("{guard:?}").contains("Overdue"));
-        sleep(60 * SECOND).await; // virtual: the clock is paused
-        assert!(!waiter.is_finished(), "the holder is in the middle of a step");
+        // The holder is in the middle of a long step, in which it polls nothing.
+        let mut lost = guard.lost();
+        assert!(timeout(SECOND, &mut lost).await.is_err());
 
-        // The holder keeps its guard, which must not block the lock.
-        assert_eq!(guard.lost().await, LostReason::Overdue);
-        let told_at = world.elapsed();
-        assert!(waiter.await.unwrap() < told_at + SECOND);
+        let log_in_outage = async {
+            sleep(50 * SECOND).await; // virtual: the clock is paused
+            assert!(!format!("{guard:?}").contains("Overdue"));
+        };
+        tokio::join!(outage_that_the_session_survives(&world), log_in_outage);
+        sleep(60 * SECOND).await; // virtual: the clock is paused
+        assert!(guard.state().is_held() && !waiter.is_finished());
+
+        // The same future still reports the next outage in time.
+        world.apply(Fault::StallLink(0)).await;
+        let stalled_at = world.elapsed();
+        assert_eq!(lost.await, LostReason::Overdue);
+        assert!(world.elapsed() < stalled_at + 18 * SECOND, "{:?}", world.elapsed() - stalled_at);
     });
+}
+
+#[test]
+fn loss_that_a_holder_has_asked_for_stays_is_logged_once_and_frees_the_lock() {
+    let questions: [fn(&Guard) -> bool; 4] = [
+        |guard| guard.state().is_lost(),
+        |guard| guard.deadline().is_none(),
+        |guard| guard.lost().now_or_never().is_some(),
+        |guard| guard.renew().now_or_never().is_some(),
+    ];
+    for is_lost in questions {
+        like_apache(1).run(|world| async move {
+            let (log, _capturing) = Capture::up_to(tracing::Level::WARN.into());
+            let (guard, waiter) = holder_and_waiter(&world, LockOptions::new()).await;
+            let ask_in_outage = async {
+                sleep(50 * SECOND).await; // virtual: the clock is paused
+                assert!(is_lost(&guard));
+                world.elapsed()
+            };
+            let ((), told_at) =
+                tokio::join!(outage_that_the_session_survives(&world), ask_in_outage);
+
+            // The holder keeps its guard, which must not block the lock.
+            let time_for_step = waiter.await.unwrap() - told_at;
+            assert!((10 * SECOND..11 * SECOND).contains(&time_for_step), "{time_for_step:?}");
+            assert!(is_lost(&guard));
+            assert_eq!(log.text().matches("lock lost").count(), 1, "{}", log.text());
+            assert!(!log.text().contains("blocks other clients"), "{}", log.text());
+        });
+    }
 }
 
 /// `revoked` starts the guard's task, but does not make the guard give up early.
@@ -397,20 +445,17 @@ fn holder_that_first_asks_during_a_split_is_told_in_time() {
 }
 
 #[test]
-fn failure_of_a_deferred_write_tells_the_holder() {
+fn deferred_write_does_not_make_its_guard_give_up_early() {
     like_apache(1).run(|world| async move {
-        let (guard, waiter) = holder_and_waiter(&world, LockOptions::new()).await;
+        let (guard, _waiter) = holder_and_waiter(&world, LockOptions::new()).await;
         assert!(guard.state().is_held());
         let writer = guard.client().with_grace(60 * SECOND);
         let write_in_outage = async {
             sleep(33 * SECOND).await; // virtual: the clock is paused
-            [writer.set_data("/", "", Version::ANY)]
+            writer.set_data("/", "", Version::ANY).await.unwrap();
         };
-        let ((), [write]) = tokio::join!(outage_that_the_session_survives(&world), write_in_outage);
-        sleep(60 * SECOND).await; // virtual: the clock is paused
-
-        assert_eq!(write.await.unwrap_err().kind(), LockErrorKind::LockLost);
-        timeout(SECOND, waiter).await.expect("the kept guard blocks the lock").unwrap();
+        tokio::join!(outage_that_the_session_survives(&world), write_in_outage);
+        guard.release().await.unwrap();
     });
 }
 
@@ -437,6 +482,7 @@ fn overdue_candidate_leaves_its_last_step_time_before_the_next_one_leads() {
         let first = LeaderLatch::new(&world.connect().await.unwrap(), "/leader").join();
         first.until_leader().await.unwrap();
         let second = LeaderLatch::new(&world.connect().await.unwrap(), "/leader").join();
+        let _events = first.events();
 
         outage_that_the_session_survives(&world).await;
         let step_began_at = world.elapsed() - OUTAGE;
@@ -448,20 +494,39 @@ fn overdue_candidate_leaves_its_last_step_time_before_the_next_one_leads() {
 }
 
 #[test]
-fn node_of_an_overdue_candidate_stays_until_the_application_asks() {
+fn candidate_that_is_not_asked_during_an_outage_still_leads() {
     like_apache(1).run(|world| async move {
         let first = LeaderLatch::new(&world.connect().await.unwrap(), "/leader").join();
-        first.until_leader().await.unwrap();
+        let epoch = first.until_leader().await.unwrap();
         let second = LeaderLatch::new(&world.connect().await.unwrap(), "/leader").join();
-
         drop(first.events());
 
         outage_that_the_session_survives(&world).await;
-        assert!(format!("{first:?}").contains("None"));
-        assert!(timeout(60 * SECOND, second.until_leader()).await.is_err());
-        assert!(!first.is_leader());
-        timeout(SECOND, second.until_leader()).await.unwrap().unwrap();
+        sleep(60 * SECOND).await; // virtual: the clock is paused
+        assert_eq!((second.epoch(), first.epoch()), (None, Some(epoch)));
     });
+}
+
+#[test]
+fn candidate_that_is_first_asked_late_in_an_outage_is_deposed() {
+    let questions: [fn(&Candidacy) -> bool; 2] = [
+        |candidacy| candidacy.epoch().is_none(),
+        |candidacy| candidacy.events().recv().now_or_never().is_none(),
+    ];
+    for is_deposed in questions {
+        like_apache(1).run(|world| async move {
+            let first = LeaderLatch::new(&world.connect().await.unwrap(), "/leader").join();
+            first.until_leader().await.unwrap();
+            let second = LeaderLatch::new(&world.connect().await.unwrap(), "/leader").join();
+
+            let ask_in_outage = async {
+                sleep(50 * SECOND).await; // virtual: the clock is paused
+                assert!(is_deposed(&first));
+            };
+            tokio::join!(outage_that_the_session_survives(&world), ask_in_outage);
+            timeout(10 * SECOND, second.until_leader()).await.unwrap().unwrap();
+        });
+    }
 }
 
 #[test]
@@ -483,7 +548,7 @@ fn overdue_term_leaves_a_spawned_step_time_before_the_next_one_begins() {
 
 #[test]
 fn holder_of_several_overdue_guards_can_ask_again_while_it_keeps_them() {
-    for way in [Way::Permit, Way::Lost, Way::Run, Way::Writer] {
+    for way in [Way::Permit, Way::Lost, Way::Run] {
         like_apache(1).run(|world| async move {
             let client = world.connect().await.unwrap();
             let semaphore = Semaphore::new(&client, "/permits", 3);
@@ -497,12 +562,7 @@ fn holder_of_several_overdue_guards_can_ask_again_while_it_keeps_them() {
                 match way {
                     Way::Permit => _ = permits.lost().await,
                     Way::Lost => _ = guards.lost().await,
-                    Way::Run => _ = guards.run(pending::<()>()).await,
-                    _ => {
-                        sleep(60 * SECOND).await; // virtual: the clock is paused
-                        let writer = guards.client().unwrap();
-                        writer.set_data("/", "", Version::ANY).await.unwrap_err();
-                    }
+                    _ => _ = guards.run(pending::<()>()).await,
                 }
             };
             tokio::join!(outage_that_the_session_survives(&world), learn_of_loss);

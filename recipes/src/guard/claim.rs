@@ -20,6 +20,7 @@ impl ClaimMonitor {
         // All workers use the same path, so only the claim's handle may delete the node.
         let options = keep_overdue_node(LockOptions::new());
         let monitor = Monitor::new(Validity::of_claim(client, path, mark, &options), &options);
+        monitor.validity().loss_cell().always_ask();
         monitor.start();
         Self(monitor)
     }

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use znode::__private::{ClientInternals, StateListener};
 use znode::{Client, Error, ErrorKind, Op, OpResult, Outcome, Reply, State};
 
-use super::lost::LostReason;
+use super::lost::{Asker, LostReason};
 use super::validity::Validity;
 
 /// The writes of one guard that are deferred or can still be deferred, and those behind them. All
@@ -171,10 +171,6 @@ impl Ticket {
 
         match self.queue.change(|writes| writes.remove(self.number)).map(|write| write.stage) {
             Some(Stage::Replied(result)) => result.map_err(Failure::Client),
-            // Only now does the holder learn of a loss that the queue has found.
-            Some(Stage::GivenUp(Failure::Lost(reason))) => {
-                Err(Failure::Lost(Validity::first_loss(&*self.validities).unwrap_or(reason)))
-            }
             Some(Stage::GivenUp(failure)) => Err(failure),
             _ => unreachable!("the loop ends with the write, and only its ticket removes it"),
         }
@@ -193,13 +189,15 @@ impl Ticket {
 
     /// Waits until a lock is lost, or the grace period or the deadline is over.
     async fn until_given_up(&self) -> Failure {
-        if let Some(reason) = Validity::first_loss(&*self.validities) {
+        if let Some(reason) = self.validities.iter().find_map(Validity::lost_unasked) {
             return Failure::Lost(reason);
         }
 
         let runtime = self.validities[0].writer().runtime();
         let at = |end: Option<Instant>| OptionFuture::from(end.map(|end| runtime.sleep_until(end)));
-        let lost = select_all(self.validities.iter().map(Validity::lost));
+        let losses =
+            self.validities.iter().map(|validity| validity.loss_cell().lost(Asker::Library));
+        let lost = select_all(losses);
         tokio::select! {
             biased;
             (reason, ..) = lost => Failure::Lost(reason),

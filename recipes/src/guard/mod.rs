@@ -42,7 +42,7 @@ pub(crate) use claim::ClaimMonitor;
 pub use guarded_client::{GuardedClient, GuardedReply};
 pub use handle::Guard;
 pub(crate) use handle::{GuardParams, any_lost};
-pub(crate) use lost::LossCell;
+pub(crate) use lost::Asker;
 pub use lost::{Lost, LostReason};
 pub(crate) use monitor::REVOKE;
 pub use monitor::Revoked;

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use znode::__private::yield_at_end;
 use znode::{State, StateStream};
 
-use super::lost::{Lost, LostReason};
+use super::lost::{Asker, Lost, LostReason};
 use super::validity::Validity;
 use crate::support::runtime::now;
 
@@ -105,8 +105,8 @@ impl GuardStates {
     }
 
     /// Returns this stream for a task of the library, which is not the holder.
-    pub(crate) fn untold(self) -> Self {
-        Self { lost: self.validity.loss_cell().lost_untold(), ..self }
+    pub(crate) fn unasked(self) -> Self {
+        Self { lost: self.validity.loss_cell().lost(Asker::Library), ..self }
     }
 }
 

@@ -1,9 +1,12 @@
 //! `Candidacy`: a candidate that takes part in an election in the background.
 
 use std::fmt;
+use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Poll;
 
+use futures::future::FutureExt;
 use futures::stream::StreamExt;
 use tokio::sync::{Notify, oneshot};
 use znode::__private::event_queue::{EventSender, Keep, event_queue};
@@ -13,7 +16,6 @@ use znode::Zxid;
 use super::election::Election;
 use super::events::{LeaderEvent, LeaderEvents};
 use crate::error::LockError;
-use crate::guard::LossCell;
 use crate::guard::validity::Validity;
 use crate::guard::{Guard, GuardState, GuardedClient, LostReason};
 use crate::lock::acquire::{Attempts, LockQueue, Turn};
@@ -85,8 +87,6 @@ struct Shared {
 #[derive(Default)]
 struct State {
     leading: Option<Leading>,
-    /// The loss of the previous leadership, of which the application learns when it asks.
-    deposed: Option<Arc<LossCell>>,
     /// Takes the place of the guard while the servers still keep its session: after the end of the
     /// runtime, or for a strict leader after a refused identity.
     session_hold: Option<SessionHold>,
@@ -114,16 +114,20 @@ impl Leading {
 impl State {
     /// Returns the guard of the leadership, unless that is certainly lost.
     fn guard(&self) -> Option<&Guard> {
-        self.tell_loss();
         let guard = &*self.leading.as_ref()?.guard;
         guard.lost_by_now().is_none().then_some(guard)
     }
 
-    /// Records that the application learns of the loss of the previous leadership.
-    fn tell_loss(&self) {
-        if let Some(loss) = &self.deposed {
-            loss.tell();
+    /// Ends the leadership and reports its loss, unless this was done before.
+    fn depose(&mut self, reason: LostReason) {
+        if let Some(leading) = self.leading.take() {
+            self.send(&LeaderEvent::Deposed { epoch: leading.guard.token(), reason });
         }
+    }
+
+    fn send(&mut self, event: &LeaderEvent) {
+        // `send` returns `false` if the stream was dropped.
+        self.listeners.retain(|listener| listener.send(event.clone()));
     }
 }
 
@@ -139,8 +143,7 @@ impl Shared {
         let mut state = self.lock();
         change(&mut state);
         if let Some(event) = event {
-            // `send` returns `false` if the stream was dropped.
-            state.listeners.retain(|listener| listener.send(event.clone()));
+            state.send(event);
         }
         drop(state);
 
@@ -166,7 +169,12 @@ impl Shared {
     fn events(&self) -> LeaderEvents {
         let (sender, events) = event_queue(Keep::Newest, LeaderEvent::Lagged);
         let mut state = self.lock();
-        state.tell_loss();
+        // Without a stream, nobody may have asked whether the leadership is overdue.
+        let loss = state.leading.as_ref().and_then(|leading| leading.guard.lost_by_now());
+        if loss == Some(LostReason::Overdue) {
+            state.depose(LostReason::Overdue);
+        }
+
         if let Some(leading) = &state.leading {
             sender.send(LeaderEvent::Elected { epoch: leading.guard.token() });
             if let Some(event) = &leading.last_event {
@@ -183,7 +191,28 @@ impl Shared {
                 state.listeners.push(sender);
             }
         }
+        drop(state);
+
+        self.changed.notify_waiters();
         LeaderEvents(events)
+    }
+
+    /// Waits for the loss of a leadership on behalf of the streams of events. While no stream
+    /// exists, this does not make the guard give up early.
+    async fn lost_for_listeners(&self, guard: &Guard) -> LostReason {
+        let mut lost = guard.lost();
+        let mut lost_if_heard = poll_fn(|cx| {
+            let has_listener = self.lock().listeners.iter().any(|listener| !listener.is_closed());
+            if has_listener { lost.poll_unpin(cx) } else { Poll::Pending }
+        });
+        loop {
+            tokio::select! {
+                biased;
+                reason = &mut lost_if_heard => return reason,
+                // There may be a new stream.
+                () = self.changed.notified() => {}
+            }
+        }
     }
 }
 
@@ -269,6 +298,10 @@ impl Candidacy {
 
     /// Returns a stream of the events of this candidacy. If the candidate already leads, or if an
     /// error has already ended the candidacy, the first events report that.
+    ///
+    /// While such a stream exists, a leader [gives up
+    /// early](znode::manual::strict_locks#what-a-default-guard-promises) in an outage, even if
+    /// nobody reads the stream.
     #[doc(alias = "addListener")]
     pub fn events(&self) -> LeaderEvents {
         self.shared.events()
@@ -312,9 +345,9 @@ impl Candidacy {
 
 impl fmt::Debug for Candidacy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // A log line does not tell the application of a loss, as `epoch` would.
+        // A log line does not make the guard give up early, as `epoch` would.
         let epoch = self.shared.lock().leading.as_ref().and_then(|leading| {
-            leading.guard.validity().lost_untold().is_none().then(|| leading.guard.token())
+            leading.guard.validity().lost_unasked().is_none().then(|| leading.guard.token())
         });
         f.debug_struct("Candidacy").field("epoch", &epoch).finish_non_exhaustive()
     }
@@ -506,7 +539,7 @@ async fn lead(
     leave_request: &mut oneshot::Receiver<CloseMode>,
 ) -> Option<CloseMode> {
     let epoch = guard.token();
-    let mut guard_states = guard.states().untold();
+    let mut guard_states = guard.states().unasked();
     let leading = Leading { guard: Arc::clone(guard), last_event: None };
     shared.change(Some(&LeaderEvent::Elected { epoch }), |state| state.leading = Some(leading));
 
@@ -515,6 +548,7 @@ async fn lead(
         let guard_state = tokio::select! {
             biased;
             next = guard_states.next() => next.unwrap_or(GuardState::Lost(LostReason::Closed)),
+            reason = shared.lost_for_listeners(guard) => GuardState::Lost(reason),
             // The sender is dropped with the handle, which leaves silently.
             mode = &mut *leave_request => return Some(mode.unwrap_or_default()),
         };
@@ -525,24 +559,21 @@ async fn lead(
             GuardState::Held => continue,
             GuardState::Suspect { until, .. } => LeaderEvent::Suspect { epoch, until },
             GuardState::Lost(reason) => {
-                shared.change(Some(&LeaderEvent::Deposed { epoch, reason }), |state| {
+                shared.change(None, |state| {
                     state.session_hold = hold_session_after_loss(guard, reason);
-                    state.leading = None;
-                    state.deposed = Some(Arc::clone(guard.validity().loss_cell()));
-                    if state.listeners.iter().any(|listener| !listener.is_closed()) {
-                        state.tell_loss();
-                    }
+                    state.depose(reason);
                 });
                 return None;
             }
         };
 
         was_suspect = guard_state.is_suspect();
-        shared.change(Some(&event), |state| {
+        shared.change(None, |state| {
+            // A new stream may just have found the leadership overdue, and ended it.
+            let Some(leading) = &mut state.leading else { return };
             // A stream that is created later must learn that the leadership is suspect.
-            if let Some(leading) = &mut state.leading {
-                leading.last_event = if was_suspect { Some(event.clone()) } else { None };
-            }
+            leading.last_event = if was_suspect { Some(event.clone()) } else { None };
+            state.send(&event);
         });
     }
 }
@@ -554,13 +585,9 @@ async fn outlast_last_step(validity: &Validity) {
     let Some(until) = validity.last_step_ends() else { return };
     let client = validity.client();
 
-    let step_ended = async {
-        client.runtime().sleep_until(until).await;
-        validity.loss_cell().until_told().await;
-    };
     tokio::select! {
         biased;
-        () = step_ended => {}
+        () = client.runtime().sleep_until(until) => {}
         // The stream ends with the session.
         () = client.states().for_each(|_| async {}) => {}
     }
@@ -578,8 +605,6 @@ fn hold_session_after_loss(guard: &Guard, reason: LostReason) -> Option<SessionH
 
 #[cfg(test)]
 mod tests {
-    use futures::FutureExt;
-
     use super::*;
 
     #[test]
