@@ -41,7 +41,7 @@ const SANS_IO: &[&str] = &[
     "recipes/src/leader/job/checkpoint.rs",
     "recipes/src/leader/job/clocks.rs",
     "recipes/src/leader/job_order.rs",
-    "recipes/src/lock/admission/throttle.rs",
+    "recipes/src/lock/view.rs",
     "recipes/src/lock/give_up.rs",
     "recipes/src/member/member_names.rs",
     "recipes/src/partition/assignment.rs",

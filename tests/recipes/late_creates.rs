@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 use znode::CreateMode;
 use znode::proto::OpCode;
-use znode_recipes::{DoubleBarrier, PersistentNode, Queue};
+use znode_recipes::{DoubleBarrier, PersistentNode, Queue, ReadWriteLock};
 use znode_tests::support::{Capture, spawn};
 
 use crate::fixture::{is_pending, soon};
@@ -46,6 +46,27 @@ async fn member_of_a_barrier_uses_the_node_of_its_own_late_request() {
     let (inside, ()) = tokio::join!(soon(barrier.enter()), late_create);
     let _inside = inside.unwrap();
     assert_eq!(barrier.members().await.unwrap(), 1);
+}
+
+/// All attempts of a downgrade create the same node. The first one is executed late, or never.
+#[tokio::test(start_paused = true)]
+async fn downgrade_keeps_its_node_whichever_attempt_creates_it() {
+    for is_executed_late in [true, false] {
+        let race = Race::start().await;
+        let writer = ReadWriteLock::new(&race.client, "/lock").write().await.unwrap();
+
+        let silence = race.wire.before(OpCode::Multi, 1, async || {
+            race.wire.until_attempts(2).await;
+            race.wire.cut();
+            if is_executed_late {
+                race.wire.duplicate(OpCode::Multi);
+            }
+        });
+        let (reader, ()) = tokio::join!(soon(writer.downgrade()), silence);
+        let reader = reader.unwrap();
+        sleep(Duration::from_secs(60)).await; // virtual: the clock is paused
+        assert!(race.other.exists(reader.path()).await.unwrap().is_some());
+    }
 }
 
 /// The deletion of a call that is dropped during the silence loses its reply. That of a call that

@@ -2,10 +2,12 @@
 //! `programs.sh worker` compiles it.
 //!
 //! Its arguments are a connect string, a recipe and a path. For each line `add COUNT`, it adds one
-//! so many times, and prints each sum.
+//! so many times, and prints each sum. The recipe `read-write` has the commands of Curator's worker.
+
+use std::time::Duration;
 
 use znode::{Client, Version};
-use znode_recipes::{Counter, Mutex};
+use znode_recipes::{Counter, LockErrorKind, Mutex, ReadWriteLock};
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -18,6 +20,9 @@ async fn main() -> Result<(), Error> {
     let client = Client::connect(servers).await?;
     let counter = Counter::<i64>::new(&client, path);
     println!("done");
+    if recipe == "read-write" {
+        return read_and_write(&ReadWriteLock::new(&client, path)).await;
+    }
     for line in std::io::stdin().lines() {
         for _ in 0..line?.strip_prefix("add ").ok_or("expected add COUNT")?.parse::<u32>()? {
             let sum = match recipe.as_str() {
@@ -26,6 +31,28 @@ async fn main() -> Result<(), Error> {
                 _ => return Err(format!("there is no recipe {recipe}").into()),
             };
             println!("sum {sum}");
+        }
+        println!("done");
+    }
+    Ok(())
+}
+
+async fn read_and_write(lock: &ReadWriteLock) -> Result<(), Error> {
+    let mut writer = None;
+    let mut reader = None;
+    for line in std::io::stdin().lines() {
+        match line?.as_str() {
+            "write" => writer = Some(lock.write().await?),
+            "downgrade" => reader = Some(writer.take().ok_or("no writer")?.downgrade().await?),
+            "release" => reader.take().ok_or("no reader")?.release().await?,
+            "try-write" => match lock.write_within(Duration::ZERO).await {
+                Err(error) if error.kind() == LockErrorKind::Timeout => println!("busy"),
+                locked => {
+                    locked?.release().await?;
+                    println!("free");
+                }
+            },
+            command => return Err(format!("there is no command {command}").into()),
         }
         println!("done");
     }

@@ -1,6 +1,7 @@
 //! With a short tick, even a guard that is not strict learns of its loss before the next holder
 //! begins. The mixing checker has longer ticks, and expects that only of strict guards.
 
+mod long_queues;
 mod many_tasks;
 mod overload;
 

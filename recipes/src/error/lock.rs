@@ -203,9 +203,10 @@ impl LockError {
     pub(crate) fn refused(path: &str, refusal: Refusal) -> Self {
         let kind = match refusal {
             Refusal::RolledOver(_) => LockErrorKind::SequenceExhausted,
-            Refusal::OtherRecipe(_) | Refusal::SharedLock(_) | Refusal::NamedLock { .. } => {
-                LockErrorKind::OtherRecipe
-            }
+            Refusal::OtherRecipe(_)
+            | Refusal::SharedLock(_)
+            | Refusal::NamedLock { .. }
+            | Refusal::UnknownLock(_) => LockErrorKind::OtherRecipe,
         };
         Self::new(kind, Some(path.into()), Cause::Refusal(refusal))
     }

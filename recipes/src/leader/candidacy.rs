@@ -18,7 +18,7 @@ use super::events::{LeaderEvent, LeaderEvents};
 use crate::error::LockError;
 use crate::guard::validity::Validity;
 use crate::guard::{Guard, GuardState, GuardedClient, LostReason};
-use crate::lock::acquire::{Attempts, LockQueue, Turn};
+use crate::lock::acquire::LockQueue;
 use crate::lock::wait::{Wait, granted};
 use crate::node::candidate_nodes::CandidateNodes;
 use crate::support::interruption::Interruption;
@@ -423,31 +423,11 @@ async fn participate(
     outcome
 }
 
-/// Acquires the election's lock as [`LockQueue::acquire`] does, and records each queue node in
-/// `nodes`, so that [`withdraw`] can confirm its deletion.
+/// Acquires the election's lock, and records each queue node in `nodes`, so that [`withdraw`] can
+/// confirm its deletion.
 async fn acquire_leadership(queue: &LockQueue, nodes: &CandidateNodes) -> Result<Guard, LockError> {
-    let acquiring = pin!(async {
-        let mut attempts = Attempts::new(queue)?;
-        loop {
-            let node = nodes.add(attempts.new_node());
-            let limits = Wait::UntilAcquired.queue_limits(queue.client.runtime());
-            let contender = queue.create_node(node, limits).await?;
-            let turn = queue.wait_until_first(contender, None).await?;
-            match turn {
-                Turn::First(node) => {
-                    if let Some(guard) = queue.build_guard(node).await? {
-                        return Ok(Some(guard));
-                    }
-                }
-                Turn::GaveUp => return Ok(None),
-                Turn::Deleted => {}
-            }
-
-            // Another client has deleted the node, so the candidate joins the queue again.
-            attempts.count_deletion()?;
-        }
-    });
-    queue.instrument(Wait::UntilAcquired, acquiring).await.map(granted)
+    let wait = Wait::UntilAcquired;
+    queue.acquire_by(wait, |node| queue.wait_for_turn(nodes.add(node), wait)).await.map(granted)
 }
 
 /// Ends the candidacy if its task is dropped with its runtime, even if the task has never run.

@@ -3,11 +3,10 @@
 
 use std::future::Future;
 use std::ops::ControlFlow;
-use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use znode::__private::{ClientInternals, with_container_mode};
+use znode::__private::with_container_mode;
 use znode::{Client, ErrorKind, Stat, Supervisor, Zxid};
 
 use super::participant::{self, Participant};
@@ -16,8 +15,8 @@ use super::selector::{LeaderSelector, Term, run_term};
 use crate::error::LockError;
 use crate::guard::lock_order;
 use crate::guard::{Guard, LockOptions};
-use crate::lock::acquire::{Attempts, LockQueue, Turn};
 use crate::lock::wait::Wait;
+use crate::node::queue_node::QueueNode;
 use crate::support::debug::debug_fields;
 use crate::support::interruption::Interruption;
 
@@ -355,38 +354,13 @@ impl HotStandby {
             Err(error) => return Err(LockError::client(&self.path, error)),
         }
 
-        match lock_order::independent(try_lock_without_parents(&queue)).await {
+        let try_node = |node: QueueNode| queue.wait_for_turn(node.without_parents(), Wait::Never);
+        match lock_order::independent(queue.acquire_by(Wait::Never, try_node)).await {
             // The parent was deleted meanwhile.
             Err(error) if is_no_node(&error) => Ok(None),
             acquired => acquired,
         }
     }
-}
-
-/// Tries the lock as [`LockQueue::acquire`] does, but fails with `NoNode` if its path is missing.
-async fn try_lock_without_parents(queue: &LockQueue) -> Result<Option<Guard>, LockError> {
-    let acquiring = pin!(async {
-        let mut attempts = Attempts::new(queue)?;
-        loop {
-            let node = attempts.new_node().without_parents();
-            let limits = Wait::Never.queue_limits(queue.client.runtime());
-            let contender = queue.create_node(node, limits).await?;
-            let turn = queue.wait_until_first(contender, None).await?;
-            match turn {
-                Turn::First(node) => {
-                    if let Some(guard) = queue.build_guard(node).await? {
-                        return Ok(Some(guard));
-                    }
-                }
-                Turn::GaveUp => return Ok(None),
-                Turn::Deleted => {}
-            }
-
-            // Another client has deleted the node, so the instance joins the queue again.
-            attempts.count_deletion()?;
-        }
-    });
-    queue.instrument(Wait::Never, acquiring).await
 }
 
 fn is_no_node(error: &LockError) -> bool {

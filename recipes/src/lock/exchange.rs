@@ -1,6 +1,8 @@
 //! Exchanges the queue node of a client that holds or wants a lock for another node with the same
 //! sequence number, so that the client keeps its place in the queue.
 
+use std::collections::BTreeSet;
+
 use znode::__private::{OrphanNode, Resends, SendMark, find_own};
 use znode::{CreateMode, Error, ErrorKind, Op, OpResult, Outcome, Version, Zxid};
 
@@ -9,26 +11,26 @@ use crate::error::LockError;
 use crate::guard::LostReason;
 use crate::node::Mode;
 use crate::node::queue_node::QueueNode;
-use crate::node::sequence::{ContenderNode, Refusal};
+use crate::node::sequence::{ContenderNode, Downgrade, Refusal};
 use crate::support::retry::races;
 
-/// What the transaction that creates the new queue node does with the old one.
+/// What replaces a queue node.
 #[derive(Clone, Copy)]
-enum OldNode {
-    Delete,
-    /// Only checks that the node exists.
-    Keep,
+enum Exchange {
+    /// A reader's node with the same GUID. The transaction deletes the old node.
+    Downgrade,
+    /// A writer's node with a new GUID for each attempt. The transaction only checks the old node.
+    Upgrade,
 }
 
 impl LockQueue {
-    /// Replaces a queue node by a new one that holds the lock in the mode `mode`, in one
-    /// transaction.
+    /// Replaces a writer's queue node by a reader's, in one transaction.
     ///
     /// # Errors
     /// `LockLost` if the old node does not exist. `Client` with the client's own error; in this
     /// case the old node is deleted.
-    pub(super) async fn replace(&self, old: QueueNode, mode: Mode) -> Result<QueueNode, LockError> {
-        let (path, _) = self.create_successor(&old, mode, OldNode::Delete).await?;
+    pub(super) async fn downgrade(&self, old: QueueNode) -> Result<QueueNode, LockError> {
+        let (path, _) = self.create_successor(&old, Exchange::Downgrade).await?;
 
         // Keep the old fencing token. Waiting contenders have higher tokens than the old node, but
         // lower ones than the new node, and a later holder must have a higher token.
@@ -49,7 +51,7 @@ impl LockQueue {
         &self,
         ours: &QueueNode,
     ) -> Result<Option<QueueNode>, LockError> {
-        let (path, czxid) = self.create_successor(ours, Mode::Exclusive, OldNode::Keep).await?;
+        let (path, czxid) = self.create_successor(ours, Exchange::Upgrade).await?;
         let new = QueueNode::existing(&self.client, path, czxid);
 
         let siblings = new.siblings().await.map_err(|error| self.exchange_error(error))?;
@@ -65,15 +67,21 @@ impl LockQueue {
         Ok(None)
     }
 
-    /// Returns the path for a new queue node of the mode `mode`, with the same sequence number as
-    /// `old`.
-    fn successor_path(&self, old: &QueueNode, mode: Mode) -> Result<String, LockError> {
-        let Some(ContenderNode { sequence, .. }) = self.naming.parse_contender(old.name()) else {
-            let refusal = Refusal::OtherRecipe(old.name().to_owned());
-            return Err(LockError::refused(&self.path, refusal));
+    /// Returns the path for a new queue node with the same sequence number as `old`.
+    fn successor_path(&self, old: &QueueNode, exchange: Exchange) -> Result<String, LockError> {
+        let contender = self.naming.parse_contender(old.name());
+        let name = match (exchange, Downgrade::of(old.name()), contender) {
+            (Exchange::Downgrade, Downgrade::To(reader), _) => reader,
+            (Exchange::Upgrade, _, Some(ContenderNode { sequence, .. })) => {
+                let guid = self.client.guid();
+                self.naming.prefix(&self.options.names, Mode::Exclusive, &guid) + &sequence.digits()
+            }
+            _ => {
+                let refusal = Refusal::OtherRecipe(old.name().to_owned());
+                return Err(LockError::refused(&self.path, refusal));
+            }
         };
-        let prefix = self.naming.prefix(&self.options.names, mode, &self.client.guid());
-        Ok(old.sibling(&format!("{prefix}{}", sequence.digits())))
+        Ok(old.sibling(&name))
     }
 
     /// Creates a queue node in one transaction with the deletion or a check of the old node. If
@@ -84,8 +92,30 @@ impl LockQueue {
     async fn create_successor(
         &self,
         old: &QueueNode,
-        mode: Mode,
-        old_node: OldNode,
+        exchange: Exchange,
+    ) -> Result<(String, Zxid), LockError> {
+        let mut uncertain = BTreeSet::new();
+        let created = self.send_exchange(old, exchange, &mut uncertain).await;
+
+        // All attempts of a downgrade have one path, which the sweeper must not get if one of them
+        // has succeeded. The others then fail, because the old node is gone.
+        if let Ok((path, _)) = &created {
+            uncertain.remove(path);
+        }
+        for path in uncertain {
+            OrphanNode::late(&self.client, &path).sweep();
+        }
+        created
+    }
+
+    /// Makes the attempts of [`create_successor`](Self::create_successor). Collects the paths at
+    /// which a node may exist, now or later, although no reply has shown it. Without a guard, such a
+    /// node would keep the lock until the session ends.
+    async fn send_exchange(
+        &self,
+        old: &QueueNode,
+        exchange: Exchange,
+        uncertain: &mut BTreeSet<String>,
     ) -> Result<(String, Zxid), LockError> {
         let client = &self.client;
         let mut resends = Resends::new();
@@ -95,11 +125,11 @@ impl LockQueue {
         let mut version = Version(0);
 
         loop {
-            let path = self.successor_path(old, mode)?;
+            let path = self.successor_path(old, exchange)?;
             let sent_at = SendMark::new(client);
-            let old_node_op = match old_node {
-                OldNode::Delete => Op::delete(old.path(), version),
-                OldNode::Keep => Op::check(old.path(), version),
+            let old_node_op = match exchange {
+                Exchange::Downgrade => Op::delete(old.path(), version),
+                Exchange::Upgrade => Op::check(old.path(), version),
             };
             let mut ops = vec![old_node_op, Op::create(&path, &data, CreateMode::Ephemeral)];
             if version != Version(0) {
@@ -111,7 +141,7 @@ impl LockQueue {
             match reply {
                 Ok(results) => {
                     let Some(OpResult::Created(created)) = results.get(1) else {
-                        self.sweep_successor(&path);
+                        uncertain.insert(path);
                         return Err(LockError::unexpected(&self.path));
                     };
                     return Ok((path, created.stat.czxid));
@@ -130,21 +160,30 @@ impl LockQueue {
                     }
                 }
                 Err(error) if error.kind() == ErrorKind::NoNode => {
+                    // A late attempt of this downgrade may have deleted the old node.
+                    if uncertain.contains(&path)
+                        && let Some(czxid) = self.find_successor(&path).await?
+                    {
+                        return Ok((path, czxid));
+                    }
                     return Err(LockError::lost(&self.path, LostReason::Deleted));
                 }
                 Err(error) => {
                     // Without a reply, the transaction may have been executed.
-                    if Resends::needs_check(&error)
-                        && let Some(czxid) = self.find_successor(&path, sent_at).await?
-                    {
-                        return Ok((path, czxid));
+                    if Resends::needs_check(&error) {
+                        let found = self.find_successor(&path).await;
+                        if found.is_err() || sent_at.may_be_late(client) {
+                            uncertain.insert(path.clone());
+                        }
+                        if let Some(czxid) = found? {
+                            return Ok((path, czxid));
+                        }
                     }
 
                     if let Err(error) = resends.pause(client, error).await {
-                        // The new node may exist, e.g. after a malformed reply. Without a guard,
-                        // it would keep the lock until the session ends.
+                        // For example after a malformed reply.
                         if error.outcome() == Outcome::Unknown {
-                            self.sweep_successor(&path);
+                            uncertain.insert(path);
                         }
                         return Err(self.exchange_error(error));
                     }
@@ -160,29 +199,11 @@ impl LockQueue {
     }
 
     /// Returns the `czxid` of a new queue node if it exists, after the reply to its create request
-    /// was lost. If that request may still be executed, or the read is refused, leaves the node to
-    /// the sweeper.
-    async fn find_successor(
-        &self,
-        path: &str,
-        sent_at: SendMark,
-    ) -> Result<Option<Zxid>, LockError> {
+    /// was lost.
+    async fn find_successor(&self, path: &str) -> Result<Option<Zxid>, LockError> {
         let found = find_own(&self.client, path).await;
-        let may_be_orphan = match &found {
-            Ok(stat) => stat.is_none() && sent_at.may_be_late(&self.client),
-            Err(_) => true,
-        };
-        if may_be_orphan {
-            self.sweep_successor(path);
-        }
-
         let found = found.map_err(|error| self.exchange_error(error))?;
         Ok(found.map(|stat| stat.czxid))
-    }
-
-    /// Leaves a new queue node that may exist without an owner to the sweeper.
-    fn sweep_successor(&self, path: &str) {
-        OrphanNode::late(&self.client, path).sweep();
     }
 }
 

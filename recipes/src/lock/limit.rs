@@ -13,7 +13,7 @@ use crate::node::overwrite::{overwrite, overwritten};
 use crate::support::retry::{RetryBackoff, make_parent, races};
 
 /// The maximum number of leases of a semaphore.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Limit {
     Fixed(u32),
     /// The number is stored in a node, in the format of Curator's `SharedCount`.

@@ -22,20 +22,23 @@
 //! - for [`MultiLock`]: [`MultiGuard`].
 
 pub(crate) mod acquire;
-mod admission;
 mod exchange;
 mod give_up;
-mod ignored;
 mod leases;
 mod limit;
+mod line;
+mod look;
 mod multi_lock;
 mod mutex;
+mod participants;
 mod permits;
 mod place;
 mod read_write;
 mod read_write_guards;
 mod semaphore;
+mod view;
 pub(crate) mod wait;
+mod waiter;
 
 pub use multi_lock::{MultiGuard, MultiLock};
 pub use mutex::Mutex;

@@ -1,7 +1,7 @@
 //! Reports the position of a request in the queue of a lock, while the request waits.
 
 use std::fmt;
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -10,8 +10,7 @@ use futures::future::BoxFuture;
 use futures::stream::{Stream, StreamExt};
 use znode::__private::yield_at_end;
 
-use super::acquire::{Attempts, LockQueue, Turn};
-use super::give_up::QueueLimits;
+use super::acquire::LockQueue;
 use super::wait::{Wait, granted};
 use crate::error::LockError;
 use crate::guard::Guard;
@@ -116,13 +115,11 @@ impl Waiting {
     }
 
     pub(super) fn new(queue: PerSession<LockQueue>, list_interval: Option<Duration>) -> Self {
-        let limits = QueueLimits { list_interval, ..QueueLimits::default() };
         let unreported = Arc::default();
         let slot = Arc::clone(&unreported);
-        let request =
-            Box::pin(
-                async move { queue.wait(|queue| acquire_and_report(queue, limits, &slot)).await },
-            );
+        let request = Box::pin(async move {
+            queue.wait(|queue| acquire_and_report(queue, list_interval, &slot)).await
+        });
         Self { request: Some(request), result: None, unreported, last_reported: None }
     }
 }
@@ -176,33 +173,14 @@ impl PlaceListener<'_> {
     }
 }
 
-/// Acquires the lock as [`LockQueue::acquire`] does, and stores each position in `slot`.
+/// Acquires the lock, and stores each position in `slot`.
 async fn acquire_and_report(
     queue: Arc<LockQueue>,
-    limits: QueueLimits,
+    list_interval: Option<Duration>,
     slot: &Mutex<Option<Place>>,
 ) -> Result<Guard, LockError> {
-    let listener = PlaceListener(slot);
-    let acquiring = pin!(async {
-        let mut attempts = Attempts::new(&queue)?;
-        loop {
-            let contender = queue.create_node(attempts.new_node(), limits).await?;
-            let turn = queue.wait_until_first(contender, Some(listener)).await?;
-            match turn {
-                Turn::First(node) => {
-                    if let Some(guard) = queue.build_guard(node).await? {
-                        return Ok(Some(guard));
-                    }
-                }
-                Turn::GaveUp => return Ok(None),
-                Turn::Deleted => {}
-            }
-
-            // Another client has deleted the node, so the request joins the queue again.
-            attempts.count_deletion()?;
-        }
-    });
-    queue.instrument(Wait::UntilAcquired, acquiring).await.map(granted)
+    let wait_for_turn = |node| queue.wait_alone(node, list_interval, Some(PlaceListener(slot)));
+    queue.acquire_by(Wait::UntilAcquired, wait_for_turn).await.map(granted)
 }
 
 fn lock(slot: &Mutex<Option<Place>>) -> MutexGuard<'_, Option<Place>> {

@@ -91,9 +91,6 @@ use crate::support::telemetry::LockKind;
 /// writer.release().await
 /// # }
 /// ```
-///
-/// While the lock is [overloaded](znode::manual::busy_locks), new calls wait inside the process
-/// before they create their nodes.
 #[derive(Debug, Clone)]
 #[doc(alias = "InterProcessReadWriteLock", alias = "RwLock", alias = "RWMutex")]
 pub struct ReadWriteLock {

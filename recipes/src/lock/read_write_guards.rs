@@ -230,7 +230,7 @@ async fn upgrade_task(guard: Guard, queue: LockQueue) -> Result<Upgrade, LockErr
 /// Exchanges a writer's queue node for a reader's. Runs in its own task, as [`upgrade_task`] does.
 async fn downgrade_task(guard: Guard, queue: LockQueue) -> Result<ReadGuard, LockError> {
     let (write_node, held_lock) = guard.disarm();
-    let read_node = queue.replace(write_node, Mode::Shared).await?;
+    let read_node = queue.downgrade(write_node).await?;
 
     let queue = LockQueue { mode: Mode::Shared, ..queue };
     let guard = successor_guard(&queue, read_node, held_lock);

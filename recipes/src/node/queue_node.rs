@@ -6,6 +6,7 @@
 //! | method | requests |
 //! |---|---|
 //! | [`QueueNode::enter`] | `create` and `child_names` of the parent, in one round trip |
+//! | [`QueueNode::create`] | `create` |
 //! | [`QueueNode::siblings`] | `child_names` of the parent |
 //! | [`QueueNode::remove`], or the drop | `delete`, or a `multi` if there is a tombstone |
 //!
@@ -197,9 +198,19 @@ impl QueueNode {
         if let Err(error) = node.await_create().await {
             drop(list);
             // Boxed, so that the future of the ordinary case stays small.
-            return Box::pin(node.recover(data, error)).await;
+            let list = Box::pin(node.recover(data, error, true)).await?;
+            return node.await_list(list).await;
         }
         node.await_list(Some(list)).await
+    }
+
+    /// Does what [`enter`](Self::enter) does, without the list.
+    pub(crate) async fn create(&mut self, data: &[u8]) -> Result<(), Error> {
+        self.node.send_create(data);
+        if let Err(error) = self.node.await_create().await {
+            drop(Box::pin(self.node.recover(data, error, false)).await?);
+        }
+        Ok(())
     }
 
     /// Returns the names of all children of the parent, which include the other contenders. The
@@ -212,8 +223,18 @@ impl QueueNode {
         empty_if_no_node(node.client.retry_idempotent(|| node.send_list()).await)
     }
 
+    /// Sends the request of [`siblings`](Self::siblings), without its retries.
+    pub(crate) fn send_list(&self) -> Reply<ChildNames> {
+        self.node.send_list()
+    }
+
+    /// Sends the [second list](Self::with_second_list), after another read of the contenders.
+    pub(crate) fn send_second_list(&self) {
+        self.node.send_second_list();
+    }
+
     /// Takes the reply to the [second list](Self::with_second_list) that has followed the newest
-    /// list of the contenders.
+    /// read of the contenders.
     pub(crate) fn take_second_list(&self) -> Option<Reply<ChildNames>> {
         self.node.second_list.as_ref()?.reply().take()
     }
@@ -339,10 +360,14 @@ impl Node {
     /// Sends the request for the contenders. For a semaphore, then sends that for the second list.
     fn send_list(&self) -> Reply<ChildNames> {
         let contenders = child_names(&self.client, self.parent());
+        self.send_second_list();
+        contenders
+    }
+
+    fn send_second_list(&self) {
         if let Some(second) = &self.second_list {
             *second.reply() = Some(child_names(&self.client, second.path.as_str()));
         }
-        contenders
     }
 
     /// Waits for the reply to the create request, if one is in flight, and records the result.

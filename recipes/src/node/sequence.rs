@@ -3,9 +3,14 @@
 //!
 //! This file is sans-IO: it derives everything from a list of names.
 
+mod downgrade;
 mod foreign;
 pub mod inspect;
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+pub(crate) use self::downgrade::Downgrade;
 use self::foreign::{Foreign, split_sequential};
 use super::layout::{Layout, NameOptions};
 use super::mode::Mode;
@@ -19,15 +24,16 @@ use super::mode::Mode;
 ///
 /// The node of another Rust client is a contender if that client also waits for our nodes, and an
 /// error otherwise: such a client may hold the lock wherever its node is in the queue. All other
-/// children belong to other applications and are ignored. (Curator counts every child: CURATOR-43.)
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// children are no contenders, but a lock asks whether [sequential ones](UnknownChild) are
+/// ephemeral. (Curator counts every child: CURATOR-43.)
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Naming {
     curator: Markers,
     kazoo: Markers,
 }
 
 /// The markers that clients of one library put into the names of their nodes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Markers {
     exclusive: &'static str,
     shared: Option<&'static str>,
@@ -46,6 +52,15 @@ pub(crate) struct ContenderNode<'a> {
     pub(crate) sequence: Sequence,
     pub(crate) mode: Mode,
     pub(crate) name: &'a str,
+}
+
+/// A sequential child with a name that no known recipe uses. If it is ephemeral, it may hold the
+/// lock of another library.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct UnknownChild<'a> {
+    pub(crate) name: &'a str,
+    /// The name without its sequence number.
+    pub(crate) prefix: &'a str,
 }
 
 /// The position of a contender in a lock's wait queue.
@@ -94,11 +109,21 @@ pub(crate) enum Refusal {
          client; use a Mutex with LockOptions::name_prefix({name:?}), or another path"
     )]
     NamedLock { child: Box<str>, name: Box<str> },
+    /// An [`UnknownChild`] is not known to be persistent.
+    #[error(
+        "the sequential child {0:?} is ephemeral or cannot be read, so it may hold the lock of \
+         another library; if that lock waits for this client, give the start of its names to \
+         LockOptions::name_prefix; otherwise use another path"
+    )]
+    UnknownLock(String),
 }
 
 /// The markers in the names of lock and queue nodes, of all recipes in this library and in others.
 const MARKERS: [&str; 9] =
     ["lock-", "__lock__", "__WRIT__", "__READ__", "__rlock__", "latch-", "lease-", "queue-", "qn-"];
+
+/// For how many prefixes of unknown children a lock asks the server. Each child can have its own.
+const UNKNOWN_PREFIXES_MAX: usize = 16;
 
 /// The minimum number of characters in a sequence number.
 const DIGITS: usize = 10;
@@ -147,7 +172,7 @@ impl Naming {
     /// Returns the name of a new node of this recipe, without the sequence number.
     pub(crate) fn prefix(self, options: &NameOptions, mode: Mode, guid: &str) -> String {
         let marker = self.markers(options.layout).for_mode(mode);
-        let mut name = options.layout.prefix(guid, marker);
+        let mut name = options.layout.prefix(&downgrade::guid_for(marker, guid), marker);
         if let Some(prefix) = &options.prefix {
             name.insert_str(0, prefix);
         }
@@ -180,6 +205,29 @@ impl Naming {
         let mut contenders = Vec::with_capacity(children.size_hint().0);
         self.for_each_contender(children, options, |contender| contenders.push(contender))?;
         Ok(contenders)
+    }
+
+    /// Returns the newest unknown child with each prefix, for the newest [`UNKNOWN_PREFIXES_MAX`]
+    /// prefixes. A holder is more likely to be among them than old data, and less likely to vanish.
+    pub(crate) fn unknown_children<'a>(
+        self,
+        children: impl Iterator<Item = &'a str>,
+        options: &NameOptions,
+    ) -> Vec<UnknownChild<'a>> {
+        let mut newest = BTreeMap::new();
+        for name in children {
+            if let Some((prefix, sequence)) = split_sequential(name)
+                && self.for_each_contender([name].into_iter(), options, drop) == Ok(Some(name))
+            {
+                let child = newest.entry(prefix).or_insert((sequence, name));
+                *child = (sequence, name).max(*child);
+            }
+        }
+
+        let mut newest = Vec::from_iter(newest);
+        newest.sort_unstable_by_key(|(_, child)| Reverse(*child));
+        let newest = newest.into_iter().take(UNKNOWN_PREFIXES_MAX);
+        newest.map(|(prefix, (_, name))| UnknownChild { name, prefix }).collect()
     }
 
     /// Calls `visit` with those children that are contenders for the lock, in no particular order.

@@ -269,8 +269,7 @@ impl Allocator {
 
         for part in to_request {
             let path = znode::path::join(&self.locks.path, &part);
-            let list_interval = Some(REQUEST_CHECK_INTERVAL);
-            let queue = LockQueue { path: path.into(), list_interval, ..self.locks.clone() };
+            let queue = LockQueue { path: path.into(), ..self.locks.clone() };
             // Only a supervised member retries after a refusal.
             let report_to = self.member.is_supervised.then(|| Arc::clone(&self.shared));
             let delay = self.shared.retake_delay(&part, || self.locks.client.random());
@@ -402,9 +401,10 @@ async fn acquire_lock(
         queue.client.runtime().sleep(delay).await;
     }
 
+    let wait_for_turn = |node| queue.wait_alone(node, Some(REQUEST_CHECK_INTERVAL), None);
     let mut refusals = Refusals::new();
     loop {
-        let error = match queue.acquire(Wait::UntilAcquired).await.map(granted) {
+        let error = match queue.acquire_by(Wait::UntilAcquired, wait_for_turn).await.map(granted) {
             Ok(guard) => return (part, Ok(guard)),
             Err(error) => error,
         };

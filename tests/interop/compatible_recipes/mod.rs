@@ -8,6 +8,7 @@
 mod barriers;
 mod counters;
 mod discovery;
+mod downgrades;
 mod members;
 mod partition;
 mod queues;

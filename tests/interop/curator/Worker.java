@@ -23,6 +23,7 @@ import org.apache.curator.framework.recipes.atomic.DistributedAtomicLong;
 import org.apache.curator.framework.recipes.atomic.DistributedAtomicNumber;
 import org.apache.curator.framework.recipes.barriers.DistributedBarrier;
 import org.apache.curator.framework.recipes.barriers.DistributedDoubleBarrier;
+import org.apache.curator.framework.recipes.locks.InterProcessReadWriteLock;
 import org.apache.curator.framework.recipes.nodes.GroupMember;
 import org.apache.curator.framework.recipes.nodes.PersistentNode;
 import org.apache.curator.framework.recipes.nodes.PersistentTtlNode;
@@ -112,6 +113,8 @@ public final class Worker {
                 return simpleQueue();
             case "sharded-queue":
                 return shardedQueue();
+            case "read-write":
+                return readWrite();
             case "barrier":
                 return barrier();
             case "double-barrier":
@@ -129,6 +132,29 @@ public final class Worker {
             default:
                 throw new IllegalArgumentException(name);
         }
+    }
+
+    /** write, downgrade and release follow each other; try-write prints free or busy. */
+    private Recipe readWrite() {
+        var lock = new InterProcessReadWriteLock(client, path);
+        return words -> {
+            switch (words[0]) {
+                case "write" -> lock.writeLock().acquire();
+                case "downgrade" -> {
+                    lock.readLock().acquire();
+                    lock.writeLock().release();
+                }
+                case "release" -> lock.readLock().release();
+                case "try-write" -> {
+                    boolean isFree = lock.writeLock().acquire(0, TimeUnit.SECONDS);
+                    if (isFree) {
+                        lock.writeLock().release();
+                    }
+                    say(isFree ? "free" : "busy");
+                }
+                default -> throw new IllegalArgumentException(words[0]);
+            }
+        };
     }
 
     /** add COUNT prints each sum. */

@@ -1,9 +1,10 @@
-//! Pipelined requests, quotas and one use of each recipe, on an older server of Apache ZooKeeper.
+//! Pipelined requests, long queues, quotas and one use of each recipe, on an older server of Apache ZooKeeper.
 //!
 //! `tests/interop/older_servers.sh` starts the server, and names it in `ZNODE_TEST_CONNECT` and its
 //! release in `ZK_VERSION`. Each test has a new session, which has to find out what the server
 //! lacks. Where the server lacks an operation, the test checks the error.
 
+mod long_queues;
 mod pipelines;
 mod quotas;
 mod recipes;

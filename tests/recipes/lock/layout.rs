@@ -1,13 +1,14 @@
 //! The nodes that our locks create, and how our locks work together with those of other clients.
 
-use znode::{Client, CreateMode, Version};
+use znode::proto::OpCode;
+use znode::{Client, ConnectOptions, CreateMode, Parents, Version};
 use znode_recipes::{
-    GuardState, Layout, LeaderLatch, LockErrorKind, LockOptions, LostReason, Mutex,
+    GuardState, Layout, LeaderLatch, LockErrorKind, LockOptions, LostReason, Mutex, ReadWriteLock,
 };
-use znode_tests::support::{Capture, if_free, spawn};
+use znode_tests::support::{if_free, spawn};
 
 use crate::fixture::{
-    Fixture, LOCK, children_are, contenders, delete, is_pending, make_lock, soon,
+    Fixture, LOCK, children_are, contenders, delete, is_pending, make_lock, soon, supervise,
 };
 
 const CURATOR: &str = "_c_6c0ae3f5-0f4c-4bd3-a3d2-7e0c2bf9d5c1-lock-";
@@ -164,19 +165,77 @@ async fn name_prefix_with_a_slash_is_refused() {
 }
 
 #[tokio::test]
-async fn ignored_sequential_child_is_logged_once() {
-    let (log, _capturing) = Capture::start();
+async fn lock_is_refused_beside_an_ephemeral_child_with_an_unknown_name() {
     let fixture = Fixture::start().await;
-    let client = fixture.connect().await;
-    // The warning is logged once in a process for each path, so no other test uses this one.
-    let path = "/with-unknown-child";
-    soon(client.create(path, "", CreateMode::Persistent)).await.unwrap();
-    let child = client.create(&format!("{path}/job-"), "", CreateMode::EphemeralSequential);
-    soon(child).await.unwrap();
-    for _ in 0..3 {
-        soon(soon(Mutex::new(&client, path).lock()).await.unwrap().release()).await.unwrap();
+    let (client, other) = (fixture.connect().await, fixture.connect().await);
+    soon(other.ensure_path(LOCK, Parents::Persistent)).await.unwrap();
+    for prefix in ["job-", "lock_", "lock", "n_", "member_", "write-", ""] {
+        let theirs = other.create(&format!("{LOCK}/{prefix}"), "", CreateMode::EphemeralSequential);
+        let theirs = soon(theirs).await.unwrap().path;
+
+        let errors = [
+            soon(Mutex::new(&client, LOCK).lock()).await.unwrap_err(),
+            soon(ReadWriteLock::new(&client, LOCK).read()).await.unwrap_err(),
+            soon(LeaderLatch::new(&client, LOCK).lead()).await.unwrap_err(),
+        ];
+        for error in errors {
+            assert_eq!(error.kind(), LockErrorKind::OtherRecipe, "{prefix}");
+            assert!(error.to_string().contains(znode::path::name(&theirs)), "{error}");
+        }
+        delete(&other, &theirs).await.unwrap();
     }
-    assert_eq!(log.text().matches("ignores a sequential child").count(), 1, "{}", log.text());
+}
+
+#[tokio::test]
+async fn lock_is_refused_if_an_unknown_child_has_a_successor_by_the_time_it_asks() {
+    let fixture = Fixture::start().await;
+    let (client, wire) = fixture.connect_wired().await;
+    let other = fixture.connect().await;
+    make_lock(&other).await;
+    let create = || other.create(&format!("{LOCK}/n_"), "", CreateMode::EphemeralSequential);
+    let first = soon(create()).await.unwrap().path;
+
+    let hand_over = wire.before(OpCode::Exists, 1, async || {
+        soon(create()).await.unwrap();
+        delete(&other, &first).await.unwrap();
+    });
+    let (locked, ()) = tokio::join!(soon(Mutex::new(&client, LOCK).lock()), hand_over);
+    assert_eq!(locked.unwrap_err().kind(), LockErrorKind::OtherRecipe);
+}
+
+#[tokio::test]
+async fn lock_asks_once_for_each_prefix_of_persistent_children_and_for_at_most_16() {
+    for (prefixes, expected) in [(0, 0), (2, 2), (30, 16)] {
+        let fixture = Fixture::start().await;
+        let (client, wire) = fixture.connect_wired().await;
+        let holder = soon(Mutex::new(&fixture.connect().await, LOCK).lock()).await.unwrap();
+        for prefix in (0..prefixes).flat_map(|prefix| [prefix; 3]) {
+            let path = format!("{LOCK}/invoice{prefix}_");
+            soon(client.create(&path, "", CreateMode::PersistentSequential)).await.unwrap();
+        }
+
+        let waiter = spawn(Mutex::new(&client, LOCK).lock());
+        wire.until(OpCode::GetData, 1).await;
+        soon(holder.release()).await.unwrap();
+        drop(soon(waiter).await.unwrap().unwrap());
+        assert_eq!(wire.count(OpCode::Exists), expected);
+    }
+}
+
+#[tokio::test]
+async fn supervised_candidate_leads_once_an_unknown_holder_has_gone() {
+    let fixture = Fixture::start().await;
+    let other = fixture.connect().await;
+    make_lock(&other).await;
+    let theirs = other.create(&format!("{LOCK}/n_"), "", CreateMode::EphemeralSequential);
+    let theirs = soon(theirs).await.unwrap().path;
+
+    let (supervisor, wire) = supervise(&fixture, ConnectOptions::new()).await;
+    let candidacy = LeaderLatch::supervised(&supervisor, LOCK).join();
+    wire.until(OpCode::Exists, 2).await;
+    assert!(!candidacy.is_leader());
+    delete(&other, &theirs).await.unwrap();
+    soon(candidacy.until_leader()).await.unwrap();
 }
 
 #[tokio::test]

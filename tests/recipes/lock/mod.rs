@@ -8,6 +8,7 @@ mod every_lock;
 mod interference;
 mod layout;
 mod lock_delay;
+mod long_queue;
 mod lost_reply;
 mod multi_lock;
 mod mutex;

@@ -112,7 +112,9 @@ async fn a_released_lock_wakes_only_one_waiting_contender() {
             let lock = mutex.lock();
             spawn(async move { lock.await.unwrap().release().await.unwrap() })
         }));
-        wire.until(OpCode::GetData, each).await;
+        wire.until(OpCode::Create2, each).await;
+        wire.until(OpCode::GetData, 1).await;
+        soon(client.sync("/")).await.unwrap();
         wires.push(wire);
     }
     holder.release().await.unwrap();
@@ -121,12 +123,14 @@ async fn a_released_lock_wakes_only_one_waiting_contender() {
     }
     let total = |op| wires.iter().map(|wire| wire.count(op)).sum::<usize>();
     let notifications: usize = wires.iter().map(Wire::notifications).sum();
-    assert_eq!(notifications, CLIENTS * each, "one event for each release");
+    // A call needs no event if the node ahead is gone before it asks.
+    assert!(notifications <= CLIENTS * each, "at most one event for each release");
     assert_eq!(total(OpCode::Create2), CLIENTS * each);
-    // Each contender lists the contenders once at the beginning, and once when it is woken.
-    assert_eq!(total(OpCode::GetChildren), 2 * CLIENTS * each);
     assert_eq!(total(OpCode::Delete), CLIENTS * each);
-    assert_eq!(total(OpCode::GetData), CLIENTS * each);
+    // A contender looks at the queue when it is woken. Only few look at the beginning, too.
+    let looks = total(OpCode::GetChildren) + total(OpCode::MultiRead);
+    assert!(looks < 3 * CLIENTS * each / 2, "{looks}");
+    assert!(total(OpCode::GetData) < 3 * CLIENTS * each / 2);
     fixture.nothing_left().await;
 }
 

@@ -1,4 +1,4 @@
-//! Many tasks of one session at a mutex: their order, and callers that fail, give up or are not
+//! Many tasks of one session at a lock: their order, and callers that fail, give up or are not
 //! polled.
 
 use std::cell::RefCell;
@@ -8,7 +8,9 @@ use futures::FutureExt;
 use futures::future::{join_all, try_join_all};
 use tokio::time::sleep;
 use znode::{Acl, Client, ConnectOptions, ErrorKind, Perms, Supervisor, Version};
-use znode_recipes::{Guard, LockError, LockErrorKind, LockOptions, Mutex};
+use znode_recipes::{
+    Guard, LockError, LockErrorKind, LockOptions, Mutex, ReadWriteLock, Semaphore,
+};
 use znode_testing::{Fault, Simulation, World};
 use znode_tests::support::{in_time, is_pending};
 
@@ -42,6 +44,12 @@ fn parked(mutex: &Mutex) -> impl Future<Output = Result<Guard, LockError>> + Unp
 async fn nodes(client: &Client) -> Vec<String> {
     sleep(20 * ROUND_TRIP).await; // virtual: the clock is paused
     Mutex::new(client, LOCK).participants().await.unwrap()
+}
+
+/// Returns the number of the lock's nodes, as [`nodes`] does.
+async fn nodes_of(lock: &ReadWriteLock) -> usize {
+    sleep(20 * ROUND_TRIP).await; // virtual: the clock is paused
+    lock.participants().await.unwrap().len()
 }
 
 #[test]
@@ -95,6 +103,98 @@ fn free_lock_is_granted_with_any_limit_in_one_round_trip() {
                 assert_eq!(nodes(&ours).await.len(), 0);
             }
         }
+    });
+}
+
+/// The readers overlap, and the first of them have waited for a writer.
+#[test]
+fn readers_of_a_free_lock_take_one_round_trip() {
+    simulate(async |world, ours, theirs| {
+        let writer = ReadWriteLock::new(&theirs, LOCK).write().await.unwrap();
+        let read = async |number: u32| {
+            sleep(number * ROUND_TRIP / 7).await; // virtual: the clock is paused
+            let began = world.elapsed();
+            drop(ReadWriteLock::new(&ours, LOCK).read().await.unwrap());
+            world.elapsed() - began
+        };
+        let release = async {
+            sleep(4 * ROUND_TRIP).await; // virtual: the clock is paused
+            writer.release().await.unwrap();
+        };
+        let (times, ()) = tokio::join!(join_all((0..100).map(read)), release);
+        assert!(times[50..].iter().all(|time| *time < 5 * ROUND_TRIP / 4), "{times:?}");
+    });
+}
+
+#[test]
+fn timed_reader_behind_waiting_readers_asks_whether_their_writer_is_still_there() {
+    simulate(async |_, ours, theirs| {
+        let writer = ReadWriteLock::new(&theirs, LOCK).write().await.unwrap();
+        let lock = ReadWriteLock::new(&ours, LOCK);
+        let patient = tokio::spawn(lock.read());
+        assert_eq!(nodes_of(&lock).await, 2);
+        let busy = lock.read_within(Duration::ZERO).await.unwrap_err();
+        assert_eq!((busy.kind(), busy.client_error().is_some()), (LockErrorKind::Timeout, false));
+
+        writer.release().await.unwrap();
+        drop((lock.read_within(Duration::ZERO).await.unwrap(), patient.await.unwrap().unwrap()));
+    });
+}
+
+#[test]
+fn calls_of_one_session_hand_the_lock_over_in_two_round_trips() {
+    for work in [0, 1, 2, 3, 8].map(|quarters| quarters * ROUND_TRIP / 4) {
+        simulate(async |world, ours, _| {
+            let turn = async |_| {
+                let guard = mutex(&ours).lock().await.unwrap();
+                let granted = world.elapsed();
+                sleep(work).await; // virtual: the clock is paused
+                drop(guard);
+                granted
+            };
+            let grants = join_all((0..50).map(turn)).await;
+            let slowest = grants.array_windows().map(|[one, next]| *next - *one).max().unwrap();
+            assert!(slowest < work + 9 * ROUND_TRIP / 4, "{work:?}: {slowest:?}");
+        });
+    }
+}
+
+#[test]
+fn free_permits_are_granted_together_in_their_order_and_within_the_limit() {
+    for (permits, expected) in [(100, 50), (30, 30)] {
+        simulate(async |world, ours, _| {
+            let semaphore = Semaphore::new(&ours, LOCK, permits);
+            semaphore.acquire().await.unwrap().release().await.unwrap();
+
+            let began = world.elapsed();
+            let mut calls: Vec<_> = (0..50).map(|_| semaphore.acquire().boxed()).collect();
+            calls.iter_mut().for_each(|call| assert!(is_pending(call)));
+            let granted = try_join_all(calls.drain(..expected)).await.unwrap();
+            assert!(world.elapsed() - began < 5 * ROUND_TRIP);
+            assert!(granted.is_sorted_by_key(Guard::token));
+
+            sleep(20 * ROUND_TRIP).await; // virtual: the clock is paused
+            assert_eq!(semaphore.participants().await.unwrap().len(), expected);
+        });
+    }
+}
+
+/// The other client's request is between ours, so it must count the leases itself, and so must ours
+/// behind it.
+#[test]
+fn permits_are_not_granted_together_past_the_request_of_another_client() {
+    simulate(async |_, ours, theirs| {
+        let gate = Mutex::new(&theirs, format!("{LOCK}/locks")).lock().await.unwrap();
+        let mut calls = Vec::new();
+        for client in [&ours, &ours, &ours, &theirs, &ours] {
+            calls.push(tokio::spawn(Semaphore::new(client, LOCK, 4).acquire()));
+            sleep(5 * ROUND_TRIP).await; // virtual: the clock is paused
+        }
+        gate.release().await.unwrap();
+
+        sleep(20 * ROUND_TRIP).await; // virtual: the clock is paused
+        let has_permit: Vec<_> = calls.iter().map(tokio::task::JoinHandle::is_finished).collect();
+        assert_eq!(has_permit, [true, true, true, true, false]);
     });
 }
 

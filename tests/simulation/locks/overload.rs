@@ -1,4 +1,4 @@
-//! Locks whose lists fill a narrow link: they recover, and keep their promises meanwhile.
+//! Locks with hundreds of waiters on a narrow link: they recover from a stall, and keep their order.
 
 use std::cell::RefCell;
 use std::io;
@@ -6,36 +6,33 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use futures::future::{BoxFuture, join_all, try_join_all};
-use futures::{FutureExt, StreamExt, stream};
+use futures::FutureExt;
+use futures::future::{BoxFuture, join_all};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::task::JoinHandle;
-use tokio::time::{sleep, timeout};
-use tracing::level_filters::LevelFilter;
-use znode::{
-    Client, ConnectOptions, Connecting, Connector, CreateMode, HostPort, Op, Parents, Transport,
-};
-use znode_recipes::{Guard, LockError, LockErrorKind, Mutex, ReadWriteLock, Semaphore};
-use znode_testing::{ClusterConnector, ClusterSpec, Simulation, World};
-use znode_tests::support::{Capture, if_free, is_pending, size};
+use tokio::sync::mpsc::unbounded_channel;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use znode::{Client, ConnectOptions, Connecting, Connector, HostPort, Transport};
+use znode_recipes::{LockError, LockErrorKind, Mutex, ReadWriteLock, Semaphore};
+use znode_testing::{ClusterConnector, ClusterSpec, Fault, Simulation, World};
+use znode_tests::support::size;
 
 const LOCK: &str = "/lock";
 const SECOND: Duration = Duration::from_secs(1);
-const BYTES_PER_SECOND: u32 = 300_000;
-const CALLS_PER_SECOND: u32 = 20;
-const WARNING: &str = "a lock is overloaded";
+const ROUND_TRIP: Duration = Duration::from_millis(2);
+const BYTES_PER_SECOND: u32 = 1_000_000;
+const CALLS_PER_SECOND: u32 = 50;
 
 /// A network whose connections share [`BYTES_PER_SECOND`] for their replies.
 #[derive(Debug, Clone)]
 struct Link {
     connector: ClusterConnector,
-    /// Locked while the link carries bytes.
-    medium: Arc<tokio::sync::Mutex<()>>,
+    /// When the link has carried all bytes that it has got so far.
+    free_at: Arc<std::sync::Mutex<Instant>>,
 }
 
 impl Link {
     fn new(world: &World) -> Self {
-        Self { connector: world.cluster().connector(), medium: Arc::default() }
+        Self { connector: world.cluster().connector(), free_at: Arc::new(crate::now().into()) }
     }
 
     async fn client(&self, world: &World) -> Client {
@@ -43,26 +40,31 @@ impl Link {
         options.connect(&world.cluster().connect_string()).await.unwrap()
     }
 
-    /// Holds all replies back for half a second.
-    async fn hiccup(&self) {
-        let _medium = self.medium.lock().await;
-        sleep(SECOND / 2).await; // virtual: the clock is paused
-    }
-
     async fn carry(
         &self,
         mut server: impl AsyncRead + Unpin,
         mut client: impl AsyncWrite + Unpin,
     ) -> io::Result<()> {
-        let mut buffer = vec![0; 16 * 1024];
-        while let len @ 1.. = server.read(&mut buffer).await? {
-            let medium = self.medium.lock().await;
-            let time = SECOND * u32::try_from(len).unwrap() / BYTES_PER_SECOND;
-            sleep(time).await; // virtual: the clock is paused
-            drop(medium);
-            client.write_all(&buffer[..len]).await?;
-        }
-        client.shutdown().await
+        let (sender, mut in_flight) = unbounded_channel();
+        let send = async move {
+            let mut buffer = vec![0; 64 * 1024];
+            while let len @ 1.. = server.read(&mut buffer).await? {
+                let mut free_at = self.free_at.lock().unwrap();
+                let time = SECOND * u32::try_from(len).unwrap() / BYTES_PER_SECOND;
+                *free_at = crate::now().max(*free_at) + time;
+                sender.send((*free_at + ROUND_TRIP, buffer[..len].to_vec())).ok();
+            }
+            Ok(())
+        };
+        let deliver = async {
+            while let Some((arrival, bytes)) = in_flight.recv().await {
+                // Timers round up to a millisecond, which would make each round trip longer.
+                sleep_until(arrival - Duration::from_micros(999)).await; // virtual
+                client.write_all(&bytes).await?;
+            }
+            client.shutdown().await
+        };
+        tokio::try_join!(send, deliver).map(drop)
     }
 }
 
@@ -83,12 +85,16 @@ impl Connector for Link {
 #[derive(Debug, Clone, Copy)]
 enum Kind {
     Mutex,
-    /// The first of each four calls is a writer.
+    Writers,
+    /// The first of each five calls is a writer.
     ReadWrite,
+    /// Only the first call is a writer.
+    Readers,
     Semaphore,
 }
 
-const KINDS: [Kind; 3] = [Kind::Mutex, Kind::ReadWrite, Kind::Semaphore];
+const KINDS: [Kind; 5] =
+    [Kind::Mutex, Kind::Writers, Kind::ReadWrite, Kind::Readers, Kind::Semaphore];
 
 /// Anything that holds a lock until it is dropped.
 type Held = Box<dyn Send>;
@@ -112,10 +118,13 @@ impl Kind {
         let read_write = ReadWriteLock::new(client, LOCK);
         match self {
             Self::Mutex => Mutex::new(client, LOCK).lock_within(limit).map(held).boxed(),
-            Self::ReadWrite if number.is_multiple_of(4) => {
+            Self::ReadWrite if !number.is_multiple_of(5) => {
+                read_write.read_within(limit).map(held).boxed()
+            }
+            Self::Readers if number > 0 => read_write.read_within(limit).map(held).boxed(),
+            Self::Writers | Self::ReadWrite | Self::Readers => {
                 read_write.write_within(limit).map(held).boxed()
             }
-            Self::ReadWrite => read_write.read_within(limit).map(held).boxed(),
             Self::Semaphore => {
                 Semaphore::new(client, LOCK, 1).acquire_within(1, limit).map(held).boxed()
             }
@@ -139,17 +148,19 @@ fn simulate<T>(test: impl AsyncFn(World, Link) -> T) -> T {
     })
 }
 
-/// Lets calls arrive during and after a stall of 20 s. Asserts that from 15 s after it, nine of ten
-/// calls get the lock within two seconds.
+/// Lets calls arrive at random processes, during and after a stall of 30 s. Asserts that 30 s after
+/// it, nine of ten calls get the lock. The small form halves these times.
 fn assert_recovery(kind: Kind, processes: usize, ending: Ending) {
+    let stall = size(15, 30);
+    let counted = 2 * stall..2 * stall + 5;
     let granted = simulate(async |world, link| {
         let clients = join_all((0..processes).map(|_| link.client(&world))).await;
         let mut holder = kind.call(&world.connect().await.unwrap(), 0, SECOND).await;
         let granted = Arc::new(AtomicU32::new(0));
 
-        for (number, client) in (0..42 * CALLS_PER_SECOND).zip(clients.iter().cycle()) {
+        for number in 1..(counted.end + 10) * CALLS_PER_SECOND {
             let second = number / CALLS_PER_SECOND;
-            if second == 20 {
+            if second == stall {
                 drop(holder.take());
             }
 
@@ -158,11 +169,12 @@ fn assert_recovery(kind: Kind, processes: usize, ending: Ending) {
                 Ending::Cancellation(after) => (Duration::MAX, after),
                 Ending::Never => (Duration::MAX, Duration::MAX),
             };
+            let client = &clients[world.random_below(processes)];
             let call = timeout(cancelled_after, kind.call(client, number, limit));
-            let (granted, began) = (Arc::clone(&granted), crate::now());
+            let granted = Arc::clone(&granted);
+            let is_counted = counted.contains(&second);
             tokio::spawn(async move {
-                let is_granted = matches!(call.await, Ok(Some(_)));
-                if is_granted && (35..40).contains(&second) && began.elapsed() < 2 * SECOND {
+                if matches!(call.await, Ok(Some(_))) && is_counted {
                     granted.fetch_add(1, Ordering::Relaxed);
                 }
             });
@@ -172,24 +184,27 @@ fn assert_recovery(kind: Kind, processes: usize, ending: Ending) {
     });
 
     let percent = 100 * granted / (5 * CALLS_PER_SECOND);
-    assert!(percent >= 90, "{kind:?}, {processes} processes, {ending:?}: {percent} % of the calls");
+    println!("{kind:?}, {processes} processes, {ending:?}: {percent} % of the calls");
+    assert!(percent >= 90);
 }
 
 #[test]
 fn each_kind_of_lock_recovers_from_a_stall() {
+    // The large form takes minutes without optimization.
+    let is_large = znode_tests::support::scale() >= 50;
     for kind in KINDS {
-        for &processes in size(&[1][..], &[1, 3, 20]) {
+        for &processes in if is_large { &[1, 3, 20, 50, 100][..] } else { &[3] } {
             assert_recovery(kind, processes, Ending::Timeout(10 * SECOND));
         }
     }
 }
 
 #[test]
-fn lock_of_many_processes_recovers_from_a_stall() {
-    assert_recovery(Kind::Mutex, 20, Ending::Timeout(10 * SECOND));
+fn lock_of_a_hundred_processes_recovers_from_a_stall() {
+    assert_recovery(Kind::Mutex, 100, Ending::Timeout(10 * SECOND));
 }
 
-/// The lists are only a little late here. But each call is cancelled just before its turn.
+/// Each call is cancelled just before its turn.
 #[test]
 fn lock_recovers_if_its_calls_are_cancelled() {
     assert_recovery(Kind::Mutex, 1, Ending::Cancellation(9 * SECOND));
@@ -227,220 +242,33 @@ fn long_queue_behind_a_slow_holder_keeps_its_order_across_processes() {
     });
 }
 
+/// Each of the 72 workers waits for about 7.5 s of its timeout of 10 s.
 #[test]
-fn late_replies_that_are_far_apart_are_no_overload() {
-    simulate(async |world, link| {
-        let mutex = Mutex::new(&link.client(&world).await, LOCK);
-        let _holder = mutex.lock().await.unwrap();
-        for _ in 0..40 {
-            tokio::spawn(mutex.lock());
-            sleep(SECOND / 5).await; // virtual: the clock is paused
-        }
-        for _ in 0..5 {
-            tokio::spawn(mutex.lock());
-            link.hiccup().await;
-            sleep(60 * SECOND).await; // virtual: the clock is paused
-        }
-
-        assert_eq!(mutex.participants().await.unwrap().len(), 1 + 40 + 5);
-    });
-}
-
-#[test]
-fn calls_without_a_timeout_get_their_share_beside_clients_that_hold_nothing_back() {
-    simulate(async |world, link| {
-        let (log, _recording) = Capture::up_to(LevelFilter::WARN);
-        let hold = async |mutex: Mutex| {
-            let _guard = mutex.lock().await?;
-            sleep(SECOND / 20).await; // virtual: the clock is paused
-            Ok::<_, LockError>(())
-        };
-        for _ in 0..60 {
-            let mutex = Mutex::new(&world.connect().await.unwrap(), LOCK);
-            tokio::spawn(async move { while hold(mutex.clone()).await.is_ok() {} });
-        }
-
-        let mutex = Mutex::new(&link.client(&world).await, LOCK);
-        let call = async |number: u32| {
-            sleep(number * SECOND / 4).await; // virtual: the clock is paused
-            let call = tokio::spawn(hold(mutex.clone()));
-            timeout(10 * SECOND, call).await.is_ok()
-        };
-        let congestion = async {
-            sleep(2 * SECOND).await; // virtual: the clock is paused
-            for _ in 0..6 {
-                link.hiccup().await;
+fn short_delay_starves_no_pool_of_workers() {
+    let [first, second, timeouts] = simulate(async |world, _| {
+        let clients = [world.connect().await.unwrap(), world.connect().await.unwrap()];
+        let counts = RefCell::new([0_u32; 3]);
+        let work = async |worker: u32| {
+            let process = worker as usize % 2;
+            sleep(worker * SECOND / 1000).await; // virtual: the clock is paused
+            while world.elapsed() < 120 * SECOND {
+                let held = Kind::Mutex.call(&clients[process], 0, 10 * SECOND).await;
+                counts.borrow_mut()[if held.is_some() { process } else { 2 }] += 1;
+                sleep(SECOND / 10).await; // virtual: the clock is paused
             }
         };
-        let (is_served, ()) = tokio::join!(join_all((0..160).map(call)), congestion);
-
-        assert!(log.text().contains(WARNING), "{}", log.text());
-        assert_eq!(is_served[120..], [true; 40]);
+        let delay = async {
+            sleep(38 * SECOND).await; // virtual: the clock is paused
+            for process in 0..2 {
+                world.apply(Fault::SlowLink(process, Duration::from_millis(75))).await;
+            }
+            sleep(2 * SECOND).await; // virtual: the clock is paused
+            world.apply(Fault::MendAll).await;
+            sleep(30 * SECOND).await; // virtual: the clock is paused
+            counts.take();
+        };
+        tokio::join!(join_all((0..72).map(work)), delay);
+        counts.take()
     });
-}
-
-#[test]
-fn calls_that_give_up_behind_slow_holders_are_no_overload() {
-    simulate(async |world, _| {
-        let (log, _recording) = Capture::up_to(LevelFilter::WARN);
-        let others = Mutex::new(&world.connect().await.unwrap(), LOCK);
-        for _ in 0..60 {
-            tokio::spawn(others.lock().then(|guard| sleep(SECOND).map(|()| drop(guard)))); // virtual
-        }
-
-        let mutex = Mutex::new(&world.connect().await.unwrap(), LOCK);
-        for _ in 0..100 {
-            tokio::spawn(mutex.lock_within(SECOND / 2));
-            sleep(SECOND / 5).await; // virtual: the clock is paused
-        }
-        assert!(!log.text().contains(WARNING), "{}", log.text());
-    });
-}
-
-#[test]
-fn caller_that_polls_late_is_no_overload() {
-    simulate(async |world, _| {
-        let (log, _recording) = Capture::up_to(LevelFilter::WARN);
-        let mutex = Mutex::new(&world.connect().await.unwrap(), LOCK);
-        let mut guards = stream::repeat_with(|| mutex.lock()).take(100).buffered(50);
-        while let Some(guard) = guards.next().await {
-            sleep(SECOND / 5).await; // virtual: the clock is paused
-            guard.unwrap().release().await.unwrap();
-        }
-        assert!(!log.text().contains(WARNING), "{}", log.text());
-    });
-}
-
-/// A read-write lock that its client counts as overloaded.
-struct Overloaded {
-    lock: ReadWriteLock,
-    /// The lock for a client with a fast link.
-    observer: ReadWriteLock,
-    /// The stalled writer.
-    holder: Guard,
-    /// Readers that wait for the holder. The last of them wait inside the process.
-    readers: Vec<JoinHandle<()>>,
-}
-
-impl Overloaded {
-    async fn new(world: &World, link: &Link) -> Self {
-        let (log, _recording) = Capture::up_to(LevelFilter::WARN);
-        let other = world.connect().await.unwrap();
-        // Children that belong to no contender make each list long.
-        other.ensure_path(LOCK, Parents::Persistent).await.unwrap();
-        let padding = |number| format!("{LOCK}/{number}{}", "x".repeat(1_000));
-        let creates = (0..60).map(|number| Op::create(padding(number), "", CreateMode::Persistent));
-        other.multi(creates).await.unwrap();
-
-        let observer = ReadWriteLock::new(&other, LOCK);
-        let holder = observer.write().await.unwrap().into();
-        let lock = ReadWriteLock::new(&link.client(world).await, LOCK);
-        let mut readers = Vec::new();
-        for _ in 0..30 {
-            readers.push(tokio::spawn(lock.read().map(|reader| drop(reader.unwrap()))));
-            sleep(SECOND / 10).await; // virtual: the clock is paused
-        }
-        sleep(5 * SECOND).await; // virtual: the clock is paused
-
-        assert!(log.text().contains(WARNING), "{}", log.text());
-        Self { lock, observer, holder, readers }
-    }
-
-    async fn nodes(&self) -> usize {
-        sleep(5 * SECOND).await; // virtual: the clock is paused
-        self.observer.participants().await.unwrap().len()
-    }
-}
-
-#[test]
-fn calls_that_wait_inside_the_process_keep_their_order() {
-    simulate(async |world, link| {
-        let overloaded = Overloaded::new(&world, &link).await;
-        let nodes = overloaded.nodes().await;
-        let writers: Vec<_> = (0..5)
-            .map(|_| tokio::spawn(overloaded.lock.write().map(|writer| writer.unwrap().token())))
-            .collect();
-        assert_eq!(overloaded.nodes().await, nodes);
-
-        drop(overloaded.holder);
-        let tokens: Vec<_> = join_all(writers).await.into_iter().map(Result::unwrap).collect();
-        assert!(tokens.is_sorted(), "{tokens:?}");
-    });
-}
-
-#[test]
-fn reader_that_is_not_polled_or_holds_the_lock_blocks_no_other_reader() {
-    simulate(async |world, link| {
-        let Overloaded { lock, holder, .. } = Overloaded::new(&world, &link).await;
-        let mut parked: Vec<_> = (0..10).map(|_| lock.read().boxed()).collect();
-        assert!(parked.iter_mut().all(is_pending));
-        drop(holder);
-
-        let first = lock.read_within(30 * SECOND).await.unwrap();
-        let second = lock.read_within(30 * SECOND).await.unwrap();
-        assert!(first.token() < second.token());
-        assert!(join_all(parked).await.iter().all(Result::is_ok));
-    });
-}
-
-#[test]
-fn call_that_does_not_wait_passes_the_calls_inside_the_process() {
-    simulate(async |world, link| {
-        let Overloaded { lock, holder, .. } = Overloaded::new(&world, &link).await;
-        assert!(if_free(lock.try_read()).await.unwrap().is_none());
-
-        holder.release().await.unwrap();
-        drop(lock.try_read().await.unwrap());
-    });
-}
-
-#[test]
-fn timeout_inside_the_process_tells_a_busy_lock_from_a_silent_server() {
-    simulate(async |world, link| {
-        let overloaded = Overloaded::new(&world, &link).await;
-        let busy = overloaded.lock.read_within(SECOND).await.unwrap_err();
-        assert_eq!((busy.kind(), busy.client_error().is_some()), (LockErrorKind::Timeout, false));
-
-        let _blocked = link.medium.lock().await;
-        let silent = overloaded.lock.read_within(SECOND).await.unwrap_err();
-        assert_eq!(
-            (silent.kind(), silent.client_error().is_some()),
-            (LockErrorKind::Timeout, true)
-        );
-    });
-}
-
-#[test]
-fn cancelled_calls_leave_no_node_and_end_the_overload() {
-    simulate(async |world, link| {
-        let overloaded = Overloaded::new(&world, &link).await;
-        // Each cancellation admits the next call, which is then cancelled during its first list.
-        for reader in &overloaded.readers {
-            reader.abort();
-            sleep(SECOND / 10).await; // virtual: the clock is paused
-        }
-        assert_eq!(overloaded.nodes().await, 1);
-
-        let mut calls: Vec<_> = (0..5).map(|_| overloaded.lock.write().boxed()).collect();
-        assert!(calls.iter_mut().all(is_pending));
-        assert_eq!(overloaded.nodes().await, 1 + 5);
-    });
-}
-
-/// With a writer between them, the first reader would wait for the second, and that for the writer.
-#[test]
-fn readers_that_one_task_joins_stay_together() {
-    simulate(async |world, link| {
-        let overloaded = Overloaded::new(&world, &link).await;
-        let readers = tokio::spawn(try_join_all((0..20).map(|_| overloaded.lock.read())));
-        overloaded.nodes().await;
-        overloaded.readers.iter().for_each(JoinHandle::abort);
-        overloaded.nodes().await;
-        tokio::spawn(overloaded.observer.write());
-        overloaded.nodes().await;
-
-        drop(overloaded.holder);
-        let readers = timeout(60 * SECOND, readers).await.expect("the readers are deadlocked");
-        assert!(readers.unwrap().is_ok());
-    });
+    assert!(timeouts == 0 && first.min(second) > 250, "{first}, {second}, {timeouts}");
 }

@@ -36,7 +36,7 @@ enum Ancestors {
 
 impl Node {
     /// Continues [`enter`](super::QueueNode::enter) after its first attempt has failed with
-    /// `error`.
+    /// `error`. If the caller `wants_list`, returns the request for that list, if it was sent.
     ///
     /// If the parent is missing, its creation is sent together with the second attempt, and that of
     /// the next missing ancestor with each further one. Only nodes that were found missing are
@@ -46,9 +46,9 @@ impl Node {
         &mut self,
         data: &[u8],
         mut error: Error,
-    ) -> Result<ChildNames, Error> {
+        mut wants_list: bool,
+    ) -> Result<Option<Reply<ChildNames>>, Error> {
         let mut resends = Resends::new();
-        let mut has_lost_reply = false;
         let mut misses = 0;
         let mut missing_levels = 1;
         // The result for the ancestors that were sent with the previous attempt, if any.
@@ -84,10 +84,12 @@ impl Node {
             } else {
                 // The request may have been executed. A second node would block the wait queue.
                 if Resends::needs_check(&error) {
-                    has_lost_reply = true;
+                    // The request itself may break the connection, because its data is too long for
+                    // the server. So the children are listed only after the node was created.
+                    wants_list = false;
                     Box::pin(self.find_after_lost_reply()).await?;
                     if matches!(self.state, State::Exists { .. }) {
-                        return self.await_list(None).await;
+                        return Ok(None);
                     }
                 }
                 // This returns the error if it is permanent, or after too many lost replies.
@@ -96,10 +98,10 @@ impl Node {
 
             // `join` polls in this order, so the requests for the ancestors are sent first.
             let (ancestors, created) =
-                join(OptionFuture::from(pipelined), self.resend(data, has_lost_reply)).await;
+                join(OptionFuture::from(pipelined), self.resend(data, wants_list)).await;
             previous_ancestors = ancestors;
             error = match created {
-                Ok(list) => return self.await_list(list).await,
+                Ok(list) => return Ok(list),
                 Err(error) => error,
             };
         }
@@ -136,12 +138,10 @@ impl Node {
     async fn resend(
         &mut self,
         data: &[u8],
-        has_lost_reply: bool,
+        wants_list: bool,
     ) -> Result<Option<Reply<ChildNames>>, Error> {
         self.send_create(data);
-        // If a reply was lost, the request itself may break the connection, because its data is too
-        // long for the server. So the children are listed only after the node was created.
-        let list = if has_lost_reply { None } else { Some(self.send_list()) };
+        let list = wants_list.then(|| self.send_list());
 
         self.await_create().await?;
         Ok(list)

@@ -7,7 +7,7 @@
 use super::{DIGITS, Sequence};
 
 /// The length of a UUID with its hyphens.
-const UUID_LEN: usize = 36;
+pub(super) const UUID_LEN: usize = 36;
 
 /// The recipe of another Rust client to which a node belongs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,7 +60,7 @@ fn has_id_after(stem: &str, prefix: &str) -> bool {
 }
 
 /// Returns the rest of a text that begins with a UUID.
-fn strip_uuid(text: &str) -> Option<&str> {
+pub(super) fn strip_uuid(text: &str) -> Option<&str> {
     let (uuid, rest) = text.split_at_checked(UUID_LEN)?;
     let is_uuid = uuid.bytes().enumerate().all(|(index, byte)| match index {
         8 | 13 | 18 | 23 => byte == b'-',

@@ -181,11 +181,15 @@ fn lock_node_names_match_the_chosen_client_library() {
     let hex = "6c0ae3f50f4c4bd3a3d27e0c2bf9d5c1";
     assert_eq!(name(lock, Layout::Curator, Mode::Exclusive), CURATOR);
     assert_eq!(name(lock, Layout::GoZookeeper, Mode::Exclusive), GO);
-    assert_eq!(name(lock, Layout::Kazoo, Mode::Exclusive), format!("{hex}__lock__"));
     assert_eq!(name(rw, Layout::Kazoo, Mode::Shared), format!("{hex}__rlock__"));
-    assert_eq!(name(rw, Layout::Kazoo, Mode::Exclusive), format!("{hex}__lock__"));
     assert_eq!(name(rw, Layout::Curator, Mode::Shared), format!("_c_{GUID}-__READ__"));
-    assert_eq!(name(rw, Layout::Curator, Mode::Exclusive), format!("_c_{GUID}-__WRIT__"));
+
+    // The GUID of a writer announces that a downgrade keeps it.
+    let kazoo = "6c0ae3f50f4c8000a3d27e0c2bf9d5c1__lock__";
+    assert_eq!(name(lock, Layout::Kazoo, Mode::Exclusive), kazoo);
+    assert_eq!(name(rw, Layout::Kazoo, Mode::Exclusive), kazoo);
+    let curator = "_c_6c0ae3f5-0f4c-8000-a3d2-7e0c2bf9d5c1-__WRIT__";
+    assert_eq!(name(rw, Layout::Curator, Mode::Exclusive), curator);
 }
 
 #[test]

@@ -1,0 +1,274 @@
+//! The *line*: the calls of one session that wait for one lock. Only the oldest of them reads the
+//! queue. When it leaves the line, it passes its [`Reading`] to the next one.
+//!
+//! A call joins the line once it knows its node. So the line has the order of the queue, however
+//! often a `create` was repeated, and a call that is not polled before then holds up nobody. While
+//! the oldest call is blocked, so are all others: they wait for its node, or for the same writer.
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Poll, Waker};
+
+use znode::__private::ClientInternals;
+use znode::{Path, Zxid};
+
+use super::acquire::LockQueue;
+use super::limit::Limit;
+use super::look::Reading;
+use super::view::View;
+use crate::node::Mode;
+use crate::node::queue_node::QueueNode;
+use crate::node::sequence::{ContenderNode, Naming};
+
+/// A call's part in a line, from before it creates its node. Dropping it leaves the line.
+pub(super) struct Ticket {
+    lines: Arc<Lines>,
+    key: Key,
+    mode: Mode,
+    stage: Stage,
+    /// The permits that the call wants from a semaphore.
+    pub(super) permits: u32,
+    pub(super) reading: Reading,
+    /// Whether the call has got the lock, so that its node stays when it leaves the line.
+    is_granted: bool,
+}
+
+enum Stage {
+    Creating,
+    Waiting(Age),
+    Left,
+}
+
+/// The `czxid` of a call's node, and its path. Unlike the number, it also orders the nodes of a
+/// recreated parent.
+type Age = (Zxid, Arc<str>);
+
+/// The lines of a session that have calls.
+#[derive(Default)]
+struct Lines(Mutex<BTreeMap<Key, Line>>);
+
+/// What calls must agree on to share a view. Each has its own mode, ACL, data and guard.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    path: Arc<str>,
+    chroot: Path,
+    naming: Naming,
+    layout: u8,
+    prefix: Option<Arc<str>>,
+    limit: Option<Limit>,
+}
+
+#[derive(Default)]
+struct Line {
+    /// The number of tickets, including those whose nodes are still being created.
+    calls: usize,
+    exclusive_calls: usize,
+    waiting: BTreeMap<Age, Call>,
+    /// What a call has left behind, with the `czxid` of that call's node.
+    reading: Option<(Zxid, Reading)>,
+    /// The path of the writer's node that a reader waits for, with the `czxid` of that reader's node.
+    writer: Option<(Zxid, String)>,
+}
+
+struct Call {
+    mode: Mode,
+    /// Wakes the call once it is the oldest.
+    waker: Option<Waker>,
+}
+
+impl Ticket {
+    /// Returns a ticket for the session's line at this lock.
+    pub(super) fn new(queue: &LockQueue) -> Self {
+        Self::in_lines(queue.client.session_local(), queue, None, 0)
+    }
+
+    /// Returns a ticket for the line at the mutex of a semaphore with this limit.
+    pub(super) fn for_permits(queue: &LockQueue, limit: &Limit, permits: u32) -> Self {
+        Self::in_lines(queue.client.session_local(), queue, Some(limit.clone()), permits)
+    }
+
+    /// Returns a ticket for a line of its own, for a call that has to read the queue itself.
+    pub(super) fn alone(queue: &LockQueue) -> Self {
+        Self::in_lines(Arc::default(), queue, None, 0)
+    }
+
+    fn in_lines(lines: Arc<Lines>, queue: &LockQueue, limit: Option<Limit>, permits: u32) -> Self {
+        let key = Key {
+            path: Arc::clone(&queue.path),
+            chroot: queue.client.chroot().clone(),
+            naming: queue.naming,
+            layout: queue.options.names.layout as u8,
+            prefix: queue.options.names.prefix.clone(),
+            limit,
+        };
+        let mode = queue.mode;
+        Self {
+            lines,
+            key,
+            mode,
+            stage: Stage::Left,
+            permits,
+            reading: Reading::default(),
+            is_granted: false,
+        }
+    }
+
+    /// Counts the call in its line. Returns whether the lock may be free for it, so that a list
+    /// should follow its `create`. A wrong answer costs only that list, or a round trip.
+    pub(super) fn enter(&mut self) -> bool {
+        self.stage = Stage::Creating;
+        let mut lines = self.lines.lock();
+        let line = lines.entry(self.key.clone()).or_default();
+        let may_be_free = match self.mode {
+            Mode::Exclusive => line.calls == 0,
+            Mode::Shared => line.exclusive_calls == 0 && line.writer.is_none(),
+        };
+
+        line.calls += 1;
+        line.exclusive_calls += usize::from(self.mode == Mode::Exclusive);
+        may_be_free
+    }
+
+    /// Takes the place of `node` among the waiting calls.
+    pub(super) fn join(&mut self, node: &QueueNode) {
+        let age = (node.token(), node.path().into());
+        self.with_line(|line| {
+            line.waiting.insert(age.clone(), Call { mode: self.mode, waker: None });
+            // The call's own list is newer than what an earlier call has left.
+            if !self.reading.view.is_empty() && line.is_oldest(&age) {
+                line.reading = None;
+            }
+        });
+        self.stage = Stage::Waiting(age);
+    }
+
+    /// Waits until the call is the oldest in its line. Returns what its predecessor has read.
+    pub(super) async fn until_oldest(&self) -> Option<Reading> {
+        let Stage::Waiting(age) = &self.stage else { return None };
+        poll_fn(|cx| {
+            self.with_line(|line| {
+                if line.is_oldest(age) {
+                    let left_behind = line.reading.take_if(|(czxid, _)| *czxid < age.0);
+                    return Poll::Ready(left_behind.map(|(_, reading)| reading));
+                }
+                if let Some(call) = line.waiting.get_mut(age) {
+                    call.waker = Some(cx.waker().clone());
+                }
+                Poll::Pending
+            })
+        })
+        .await
+    }
+
+    /// Returns the path of the nearest node in the line that this call has to wait for.
+    pub(super) fn blocking_call(&self) -> Option<String> {
+        let Stage::Waiting(age) = &self.stage else { return None };
+        self.with_line(|line| {
+            let mut older = line.waiting.range(..age);
+            let ((_, path), _) = older.rfind(|(_, call)| call.mode.excludes(self.mode))?;
+            Some(path.to_string())
+        })
+    }
+
+    /// Returns the path of the writer's node that an older reader of the line has last waited for.
+    pub(super) fn blocking_writer(&self) -> Option<String> {
+        let Stage::Waiting((own, _)) = &self.stage else { return None };
+        let (reader, writer) = self.with_line(|line| line.writer.clone())?;
+        (reader < *own).then_some(writer)
+    }
+
+    /// Records the node that this call waits for.
+    pub(super) fn set_blocker(&self, path: &str) {
+        if let Stage::Waiting((czxid, _)) = &self.stage
+            && self.mode == Mode::Shared
+        {
+            self.with_line(|line| line.writer = Some((*czxid, path.to_owned())));
+        }
+    }
+
+    /// Records that the call has the lock.
+    pub(super) fn set_granted(&mut self) {
+        self.is_granted = true;
+        if self.mode == Mode::Shared {
+            self.with_line(|line| line.writer = None);
+        }
+    }
+
+    /// Leaves the line, because the call's first list has granted the lock to the node `own`. The
+    /// next call can watch that node without a list.
+    pub(super) fn leave_as_holder(&mut self, own: ContenderNode<'_>, czxid: Zxid) {
+        self.leave_with(|| Some((czxid, Reading { view: View::of_list(vec![own]), list: None })));
+    }
+
+    /// Leaves the line, and passes on what the call has read.
+    pub(super) fn leave(&mut self) {
+        let Stage::Waiting((czxid, path)) = &self.stage else { return self.leave_with(|| None) };
+        let czxid = *czxid;
+        let mut reading = std::mem::take(&mut self.reading);
+        if !self.is_granted {
+            reading.view.expect_deletion(znode::path::name(path));
+        }
+
+        let is_useful = !reading.view.is_empty() || reading.list.is_some();
+        self.leave_with(|| is_useful.then_some((czxid, reading)));
+    }
+
+    fn leave_with(&mut self, left_behind: impl FnOnce() -> Option<(Zxid, Reading)>) {
+        let age = match std::mem::replace(&mut self.stage, Stage::Left) {
+            Stage::Creating => None,
+            Stage::Waiting(age) => Some(age),
+            Stage::Left => return,
+        };
+
+        let mut lines = self.lines.lock();
+        let line = lines.get_mut(&self.key).expect("a line lasts as long as its calls");
+        if line.calls == 1 {
+            lines.remove(&self.key);
+            return;
+        }
+
+        line.calls -= 1;
+        line.exclusive_calls -= usize::from(self.mode == Mode::Exclusive);
+        if let Some(age) = age {
+            line.waiting.remove(&age);
+        }
+
+        let oldest = line.waiting.first_entry();
+        // An older call has its own view, or is about to take the one that was left for it.
+        if let Some((czxid, reading)) = left_behind()
+            && oldest.as_ref().is_none_or(|oldest| czxid < oldest.key().0)
+        {
+            line.reading = Some((czxid, reading));
+        }
+
+        let waker = oldest.and_then(|oldest| oldest.into_mut().waker.take());
+        // A waker may run any code, so the mutex is unlocked first.
+        drop(lines);
+        if let Some(waker) = waker {
+            waker.wake();
+        }
+    }
+
+    fn with_line<T>(&self, change: impl FnOnce(&mut Line) -> T) -> T {
+        change(self.lines.lock().get_mut(&self.key).expect("a line lasts as long as its calls"))
+    }
+}
+
+impl Drop for Ticket {
+    fn drop(&mut self) {
+        self.leave();
+    }
+}
+
+impl Lines {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Key, Line>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Line {
+    fn is_oldest(&self, age: &Age) -> bool {
+        self.waiting.keys().next() == Some(age)
+    }
+}
