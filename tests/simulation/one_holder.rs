@@ -8,8 +8,9 @@ use std::sync::{Arc, Mutex as Cell};
 use std::time::{Duration, SystemTime};
 
 use futures::FutureExt;
+use futures::future::try_join_all;
 use tokio::time::{sleep, timeout};
-use znode::{Client, ConnectOptions, Parents, Version};
+use znode::{Client, ConnectOptions, CreateMode, Parents, Version};
 use znode_recipes::{
     Candidacy, ColdStandby, Guard, HotStandby, LeaderEvent, LeaderLatch, LeaderSelector,
     LockOptions, LostReason, MultiLock, Mutex, Partitioner, PeriodicJob, Queue, ReadWriteLock,
@@ -396,6 +397,31 @@ fn outage_heals_if_the_holder_neither_asks_nor_awaits() {
         assert_eq!(lost.await, LostReason::Overdue);
         assert!(world.elapsed() < stalled_at + 18 * SECOND, "{:?}", world.elapsed() - stalled_at);
     });
+}
+
+/// The replies take longer than the session timeout, and the session survives that.
+#[tokio::test(start_paused = true)]
+async fn holder_that_has_asked_once_keeps_its_node_during_a_long_step_with_slow_replies() {
+    let server = TestingServer::start().await.unwrap();
+    let rival = server.connect().await.unwrap();
+    rival.create("/large", vec![0; 50_000], CreateMode::Persistent).await.unwrap();
+    let wire = Wire::over(server.connector());
+    let options = ConnectOptions::new().session_timeout(30 * SECOND).connector(wire.clone());
+    let client = options.connect(&server.connect_string()).await.unwrap();
+
+    let guard = Mutex::new(&client, "/lock").lock().await.unwrap();
+    let candidacy = LeaderLatch::new(&client, "/leader").join();
+    let epoch = candidacy.until_leader().await.unwrap();
+    assert!(guard.state().is_held());
+    let next_holder = tokio::spawn(Mutex::new(&rival, "/lock").lock());
+    let next_leader = LeaderLatch::new(&rival, "/leader").join();
+
+    wire.slow(100_000);
+    try_join_all((0..80).map(|_| client.get_data("/large"))).await.unwrap();
+    sleep(20 * SECOND).await; // virtual: the clock is paused
+    assert!(!next_holder.is_finished() && !next_leader.is_leader());
+    assert!(guard.state().is_held());
+    assert_eq!(candidacy.epoch(), Some(epoch));
 }
 
 #[test]

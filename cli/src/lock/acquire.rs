@@ -185,12 +185,9 @@ impl Job<'_> {
             Kind::Election => {
                 let latch = LeaderLatch::new(client, self.path).with_id(&id).with_options(options);
                 tokio::select! {
-                                   leads = latch.lead() => leads,
-                                   other = another_leads(&latch, client), if !waits => {
-                other?;
-                return Ok(None);
+                    leads = latch.lead() => leads,
+                    other = another_leads(&latch, client), if !waits => return other.map(|_| None),
                 }
-                               }
             }
         };
         match acquired {
