@@ -11,9 +11,12 @@ use std::cell::Cell;
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use futures::future::{BoxFuture, FutureExt};
 use tokio::time::{sleep, timeout};
 use znode::{AddWatchMode, Client, ConnectOptions, CreateMode, Op, Reply, Version, WatchUpdate};
-use znode_recipes::{AtomicValue, Cache, LeaderLatch, MultiLock, Mutex, Semaphore};
+use znode_recipes::{
+    AtomicValue, Cache, Guard, LeaderLatch, MultiLock, Mutex, ReadWriteLock, Semaphore,
+};
 use znode_testing::{ClusterSpec, InstanceSpec, TestingCluster, TestingServer};
 use znode_tests::support::{ignore_stalls, is_pending, size, soon, spawn};
 
@@ -449,26 +452,47 @@ async fn dropped_changes_free_their_values_during_an_outage() {
     assert!(each < 1_000, "{each} bytes");
 }
 
-/// Each waiter has received a list of all waiters ahead of it.
-#[test]
-fn waiter_of_a_semaphore_keeps_no_list() {
+/// Checks the memory of each of many calls that wait behind the first one.
+fn assert_waiters_keep_no_list(call: fn(&Client, usize) -> BoxFuture<'static, Guard>) {
     const WAITERS: usize = 500;
 
     run(|server| async move {
         let client = connect(&server).await;
-        let semaphore = Semaphore::new(&client, "/slots", 1);
-        let _held = semaphore.acquire().await.unwrap();
+        let _held = call(&client, 0).await;
 
         let before = LIVE_BYTES.get();
-        let _waiters: Vec<_> = (0..WAITERS).map(|_| spawn(semaphore.acquire())).collect();
+        let _waiters: Vec<_> = (1..=WAITERS).map(|number| spawn(call(&client, number))).collect();
         let all_wait = async {
-            while server.watches().await.len() < WAITERS {
+            while server.ephemerals().await[&client.session_id()].len() <= WAITERS {
+                client.sync("/").await.unwrap();
+            }
+            // The calls handle their replies before a later one arrives.
+            for _ in 0..5 {
                 client.sync("/").await.unwrap();
             }
         };
         soon(all_wait).await;
         let each = (LIVE_BYTES.get() - before) / i64::try_from(WAITERS).unwrap();
-        println!("{each} bytes for a waiter of a semaphore");
+        println!("{each} bytes for a waiter");
         assert!(each < 14_000, "{each} bytes");
+    });
+}
+
+#[test]
+fn waiter_of_a_semaphore_keeps_no_list() {
+    assert_waiters_keep_no_list(|client, _| {
+        Semaphore::new(client, "/slots", 1).acquire().map(Result::unwrap).boxed()
+    });
+}
+
+/// Each reader of a burst has received a list of all readers ahead of it.
+#[test]
+fn waiting_reader_keeps_no_list() {
+    assert_waiters_keep_no_list(|client, number| {
+        let lock = ReadWriteLock::new(client, "/lock");
+        match number {
+            0 => lock.write().map(|writer| writer.unwrap().into()).boxed(),
+            _ => lock.read().map(|reader| reader.unwrap().into()).boxed(),
+        }
     });
 }

@@ -40,7 +40,7 @@ impl Crowd {
         let calls = (0..Self::LEN).map(|_| start()).collect();
         soon(client.sync("/")).await.unwrap();
         first.abort();
-        wire.until(OpCode::GetData, watches + 3).await;
+        wire.until(OpCode::GetData, watches + 2).await;
         soon(client.sync("/")).await.unwrap();
 
         Self { wire: wire.clone(), results, calls }

@@ -4,13 +4,14 @@
 //! A call joins the line once it knows its node. So the line has the order of the queue, however
 //! often a `create` was repeated, and a call that is not polled before then holds up nobody. While
 //! the oldest call is blocked, so are all others: they wait for its node, or for the same writer.
+//! The exception is a deleted node, so a writer with readers behind it also watches its own.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 
-use znode::__private::ClientInternals;
+use znode::__private::{ChildNames, ClientInternals};
 use znode::{Path, Zxid};
 
 use super::acquire::LockQueue;
@@ -73,7 +74,9 @@ struct Line {
 
 struct Call {
     mode: Mode,
-    /// Wakes the call once it is the oldest.
+    /// Whether another call's list has lacked this call's node.
+    may_be_deleted: bool,
+    /// Wakes the call once it has to read the queue, and the oldest call once a reader enters.
     waker: Option<Waker>,
 }
 
@@ -126,7 +129,13 @@ impl Ticket {
         };
 
         line.calls += 1;
-        line.exclusive_calls += usize::from(self.mode == Mode::Exclusive);
+        match self.mode {
+            Mode::Exclusive => line.exclusive_calls += 1,
+            Mode::Shared => {
+                let waker = line.take_waker_of_oldest();
+                wake(lines, waker);
+            }
+        }
         may_be_free
     }
 
@@ -134,7 +143,8 @@ impl Ticket {
     pub(super) fn join(&mut self, node: &QueueNode) {
         let age = (node.token(), node.path().into());
         self.with_line(|line| {
-            line.waiting.insert(age.clone(), Call { mode: self.mode, waker: None });
+            line.waiting
+                .insert(age.clone(), Call { mode: self.mode, may_be_deleted: false, waker: None });
             // The call's own list is newer than what an earlier call has left.
             if !self.reading.view.is_empty() && line.is_oldest(&age) {
                 line.reading = None;
@@ -143,8 +153,15 @@ impl Ticket {
         self.stage = Stage::Waiting(age);
     }
 
-    /// Waits until the call is the oldest in its line. Returns what its predecessor has read.
-    pub(super) async fn until_oldest(&self) -> Option<Reading> {
+    /// Returns whether no older call waits in the line.
+    pub(super) fn is_oldest(&self) -> bool {
+        let Stage::Waiting(age) = &self.stage else { return true };
+        self.with_line(|line| line.is_oldest(age))
+    }
+
+    /// Waits until the call has to read the queue: it is the oldest in its line, or its node may be
+    /// deleted. Returns the reading with which it continues, unless that is its own.
+    pub(super) async fn until_reading(&self) -> Option<Reading> {
         let Stage::Waiting(age) = &self.stage else { return None };
         poll_fn(|cx| {
             self.with_line(|line| {
@@ -152,13 +169,44 @@ impl Ticket {
                     let left_behind = line.reading.take_if(|(czxid, _)| *czxid < age.0);
                     return Poll::Ready(left_behind.map(|(_, reading)| reading));
                 }
-                if let Some(call) = line.waiting.get_mut(age) {
-                    call.waker = Some(cx.waker().clone());
+
+                let call = line.call(age);
+                call.waker = Some(cx.waker().clone());
+                if call.may_be_deleted {
+                    Poll::Ready(Some(Reading::default()))
+                } else {
+                    Poll::Pending
                 }
-                Poll::Pending
             })
         })
         .await
+    }
+
+    /// Waits until the line has a reader. Only the oldest call is woken for that.
+    pub(super) async fn until_reader_waits(&self) {
+        let Stage::Waiting(age) = &self.stage else { return };
+        poll_fn(|cx| {
+            self.with_line(|line| {
+                line.call(age).waker = Some(cx.waker().clone());
+                if line.calls > line.exclusive_calls { Poll::Ready(()) } else { Poll::Pending }
+            })
+        })
+        .await;
+    }
+
+    /// Lets all calls whose nodes are missing in this list read the queue. If their parent was
+    /// deleted, they would otherwise learn of that in turn, and the lock would stay free meanwhile.
+    pub(super) fn wake_missing(&self, children: &ChildNames) {
+        let children: BTreeSet<_> = children.iter().collect();
+        let mut lines = self.lines.lock();
+        let mut wakers = Vec::new();
+        for ((_, path), call) in &mut line_of(&mut lines, &self.key).waiting {
+            if !children.contains(znode::path::name(path)) {
+                call.may_be_deleted = true;
+                wakers.extend(call.waker.take());
+            }
+        }
+        wake(lines, wakers);
     }
 
     /// Returns the path of the nearest node in the line that this call has to wait for.
@@ -198,7 +246,7 @@ impl Ticket {
     /// Leaves the line, because the call's first list has granted the lock to the node `own`. The
     /// next call can watch that node without a list.
     pub(super) fn leave_as_holder(&mut self, own: ContenderNode<'_>, czxid: Zxid) {
-        self.leave_with(|| Some((czxid, Reading { view: View::of_list(vec![own]), list: None })));
+        self.leave_with(|| Some((czxid, Reading::new(View::of_list(vec![own])))));
     }
 
     /// Leaves the line, and passes on what the call has read.
@@ -210,7 +258,7 @@ impl Ticket {
             reading.view.expect_deletion(znode::path::name(path));
         }
 
-        let is_useful = !reading.view.is_empty() || reading.list.is_some();
+        let is_useful = !reading.view.is_empty() || reading.is_listing();
         self.leave_with(|| is_useful.then_some((czxid, reading)));
     }
 
@@ -222,7 +270,7 @@ impl Ticket {
         };
 
         let mut lines = self.lines.lock();
-        let line = lines.get_mut(&self.key).expect("a line lasts as long as its calls");
+        let line = line_of(&mut lines, &self.key);
         if line.calls == 1 {
             lines.remove(&self.key);
             return;
@@ -234,24 +282,19 @@ impl Ticket {
             line.waiting.remove(&age);
         }
 
-        let oldest = line.waiting.first_entry();
         // An older call has its own view, or is about to take the one that was left for it.
         if let Some((czxid, reading)) = left_behind()
-            && oldest.as_ref().is_none_or(|oldest| czxid < oldest.key().0)
+            && line.waiting.keys().next().is_none_or(|(oldest, _)| czxid < *oldest)
         {
             line.reading = Some((czxid, reading));
         }
 
-        let waker = oldest.and_then(|oldest| oldest.into_mut().waker.take());
-        // A waker may run any code, so the mutex is unlocked first.
-        drop(lines);
-        if let Some(waker) = waker {
-            waker.wake();
-        }
+        let waker = line.take_waker_of_oldest();
+        wake(lines, waker);
     }
 
     fn with_line<T>(&self, change: impl FnOnce(&mut Line) -> T) -> T {
-        change(self.lines.lock().get_mut(&self.key).expect("a line lasts as long as its calls"))
+        change(line_of(&mut self.lines.lock(), &self.key))
     }
 }
 
@@ -271,4 +314,22 @@ impl Line {
     fn is_oldest(&self, age: &Age) -> bool {
         self.waiting.keys().next() == Some(age)
     }
+
+    fn call(&mut self, age: &Age) -> &mut Call {
+        self.waiting.get_mut(age).expect("only its own ticket removes a call")
+    }
+
+    fn take_waker_of_oldest(&mut self) -> Option<Waker> {
+        self.waiting.values_mut().next()?.waker.take()
+    }
+}
+
+fn line_of<'a>(lines: &'a mut BTreeMap<Key, Line>, key: &Key) -> &'a mut Line {
+    lines.get_mut(key).expect("a line lasts as long as its calls")
+}
+
+/// Wakes calls. A waker may run any code, so the mutex is unlocked first.
+fn wake(lines: MutexGuard<'_, BTreeMap<Key, Line>>, wakers: impl IntoIterator<Item = Waker>) {
+    drop(lines);
+    wakers.into_iter().for_each(Waker::wake);
 }

@@ -1,17 +1,18 @@
 //! Reads the queue of a lock for a waiter, by a list or by a probe; see [`View`].
 
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::future::join_all;
-use znode::__private::{ChildNames, ClientInternals};
+use znode::__private::{ChildNames, ClientInternals, sequence_counter};
 use znode::{Error, ErrorKind, ReadOp, Reply};
 
 use super::acquire::LockQueue;
 use super::view::{Probe, View};
 use crate::error::LockError;
 use crate::node::queue_node::QueueNode;
-use crate::node::sequence::{ContenderNode, Refusal, UnknownChild};
-use crate::support::retry::{is_unreadable, races};
+use crate::node::sequence::{ContenderNode, Refusal, UNKNOWN_PREFIXES_MAX, UnknownChild};
+use crate::support::retry::is_unreadable;
 
 /// What a call has read of the queue, and what it is reading. The next call continues with both.
 #[derive(Default)]
@@ -21,16 +22,23 @@ pub(super) struct Reading {
     pub(super) view: View,
     /// A list in flight. If calls are cancelled faster than it arrives, each would send another one,
     /// and none would get the lock.
-    pub(super) list: Option<Reply<ChildNames>>,
+    list: Option<Reply<ChildNames>>,
+    /// The prefixes of unknown sequential children that have turned out to be data, the newest last.
+    data_prefixes: VecDeque<String>,
 }
 
-/// Looks at the queue for one node. If a list lacks this node, the view becomes empty.
+/// Looks at the queue for one node.
 pub(super) struct Looker<'a> {
-    queue: &'a LockQueue,
-    node: &'a QueueNode,
-    own: ContenderNode<'a>,
-    /// The prefixes of the unknown sequential children in the newest list. All are persistent.
-    data_prefixes: Vec<String>,
+    pub(super) queue: &'a LockQueue,
+    pub(super) node: &'a QueueNode,
+    pub(super) own: ContenderNode<'a>,
+}
+
+/// Whether a look has shown the own node.
+pub(super) enum OwnNode {
+    Exists,
+    /// Another client has deleted it, as this list shows. The view is then empty.
+    Missing(ChildNames),
 }
 
 /// Whether a server of this session has refused a `multi_read`. Servers before 3.6 lack it, and
@@ -39,6 +47,15 @@ pub(super) struct Looker<'a> {
 struct IsMultiReadRefused(AtomicBool);
 
 impl Reading {
+    pub(super) fn new(view: View) -> Self {
+        Self { view, ..Self::default() }
+    }
+
+    /// Returns whether a list in flight is about to replace the view.
+    pub(super) fn is_listing(&self) -> bool {
+        self.list.is_some()
+    }
+
     /// Waits for the list in flight. Returns `None` if there is none, or if it has failed.
     async fn await_list(&mut self) -> Option<ChildNames> {
         let listed = self.list.as_mut()?.await;
@@ -47,18 +64,14 @@ impl Reading {
     }
 }
 
-impl<'a> Looker<'a> {
-    pub(super) fn new(queue: &'a LockQueue, node: &'a QueueNode, own: ContenderNode<'a>) -> Self {
-        Self { queue, node, own, data_prefixes: Vec::new() }
-    }
-
+impl Looker<'_> {
     /// Brings the view up to date, as far as the own node needs it.
-    pub(super) async fn look(&mut self, reading: &mut Reading) -> Result<(), LockError> {
+    pub(super) async fn look(&self, reading: &mut Reading) -> Result<OwnNode, LockError> {
         // The list of an earlier call may be older than the own node.
         if let Some(children) = reading.await_list().await
             && children.iter().any(|name| name == self.own.name)
         {
-            return self.read_list(children, &mut reading.view).await;
+            return self.read_list(children, reading).await;
         }
 
         // A probe only saves bytes. If it fails, the list has the retries and reports the error.
@@ -67,7 +80,7 @@ impl<'a> Looker<'a> {
         {
             reading.view.apply_probe(&probe, &exists);
             if reading.view.contains(self.own) {
-                return Ok(());
+                return Ok(OwnNode::Exists);
             }
         }
 
@@ -76,82 +89,90 @@ impl<'a> Looker<'a> {
             Some(children) => children,
             None => self.list().await?,
         };
-        self.read_list(children, &mut reading.view).await
+        self.read_list(children, reading).await
     }
 
-    /// Replaces `view` by that of a list that was read after the own node was created.
+    /// Replaces the view by that of a list that was read after the own node was created.
     ///
     /// # Errors
     /// `OtherRecipe` or `SequenceExhausted` if the list does not show who has the lock.
     pub(super) async fn read_list(
-        &mut self,
+        &self,
         mut children: ChildNames,
-        view: &mut View,
-    ) -> Result<(), LockError> {
+        reading: &mut Reading,
+    ) -> Result<OwnNode, LockError> {
         // If the list shows another recipe, the next call must not get the lock by the old view.
-        *view = View::default();
+        reading.view = View::default();
 
-        let LockQueue { client, naming, options, .. } = self.queue;
-        let mut retries = None;
+        let LockQueue { naming, options, .. } = self.queue;
+        let mut newest_unknown = None;
         loop {
             let contenders = naming.contenders(children.iter(), &options.names);
             let contenders = contenders.map_err(|refusal| self.refused(refusal))?;
-            let unknown = if contenders.len() < children.iter().len() {
-                naming.unknown_children(children.iter(), &options.names)
-            } else {
-                Vec::new()
-            };
+            if !contenders.contains(&self.own) {
+                return Ok(OwnNode::Missing(children));
+            }
 
-            let Some(vanished) = self.check_unknown(&unknown).await? else {
-                if contenders.contains(&self.own) {
-                    *view = View::of_list(contenders);
-                }
-                return Ok(());
-            };
+            let mut unknown = Vec::new();
+            if contenders.len() < children.iter().len() {
+                unknown = naming.unknown_children(children.iter(), &options.names, newest_unknown);
+            }
+            if self.are_harmless(&unknown, &mut reading.data_prefixes).await? {
+                reading.view = View::of_list(contenders);
+                return Ok(OwnNode::Exists);
+            }
 
-            // Another child with that prefix may have the lock now.
-            let refusal = self.refused(Refusal::UnknownLock(vanished));
-            retries.get_or_insert_with(races).pause(client, refusal).await?;
+            // A child has vanished, and an older one with its prefix may have the lock. Newer ones
+            // could as well come after the grant. Without them, each round has fewer children left.
+            newest_unknown = unknown.first().map(|child| child.sequence);
             children = self.list().await?;
         }
     }
 
-    /// Checks that these children are data, and not the nodes of another library's lock. Returns the
-    /// name of one that has vanished since the list, and so has given no answer.
-    async fn check_unknown(
-        &mut self,
+    /// Asks whether these children are data, unless their prefixes are among the `data_prefixes`.
+    /// Returns `false` if one has vanished since the list, and so has given no answer.
+    ///
+    /// # Errors
+    /// `OtherRecipe` if one may hold the lock of another library.
+    async fn are_harmless(
+        &self,
         unknown: &[UnknownChild<'_>],
-    ) -> Result<Option<String>, LockError> {
-        let client = &self.queue.client;
-        let is_new =
-            |child: &&UnknownChild<'_>| !self.data_prefixes.iter().any(|p| p == child.prefix);
-        let node = self.node;
-        let reads = unknown.iter().filter(is_new).map(async |child| {
-            let path = node.sibling(child.name);
-            (child.name, client.retry_idempotent(|| client.exists(&path)).await)
-        });
-        let reads: Vec<_> = reads.collect();
+        data_prefixes: &mut VecDeque<String>,
+    ) -> Result<bool, LockError> {
+        let mut new = unknown.to_vec();
+        new.retain(|child| !data_prefixes.iter().any(|prefix| prefix == child.prefix));
+        let answers = join_all(new.iter().map(|child| self.is_data(child))).await;
 
-        let mut vanished = None;
-        for (name, stat) in join_all(reads).await {
-            let may_be_holder = match stat {
-                Ok(Some(stat)) => stat.is_ephemeral(),
-                Ok(None) => {
-                    vanished = Some(name.to_owned());
-                    false
+        let mut has_all_answers = true;
+        for (child, is_data) in new.iter().zip(answers).rev() {
+            match is_data.map_err(|error| self.queue.client_error(error))? {
+                Some(true) => data_prefixes.push_back(child.prefix.to_owned()),
+                Some(false) => {
+                    return Err(self.refused(Refusal::UnknownLock(child.name.to_owned())));
                 }
-                Err(error) if is_unreadable(&error) => true,
-                Err(error) => return Err(self.queue.client_error(error)),
-            };
-            if may_be_holder {
-                return Err(self.refused(Refusal::UnknownLock(name.to_owned())));
+                None => has_all_answers = false,
+            }
+            if data_prefixes.len() > UNKNOWN_PREFIXES_MAX {
+                data_prefixes.pop_front();
             }
         }
+        Ok(has_all_answers)
+    }
 
-        if vanished.is_none() {
-            self.data_prefixes = unknown.iter().map(|child| child.prefix.to_owned()).collect();
+    /// Returns whether a child certainly is no ephemeral sequential node, or `None` if it is gone.
+    async fn is_data(&self, child: &UnknownChild<'_>) -> Result<Option<bool>, Error> {
+        let client = &self.queue.client;
+        let path = self.node.sibling(child.name);
+        match client.retry_idempotent(|| client.exists(&path)).await {
+            Ok(None) => return Ok(None),
+            Ok(Some(stat)) if !stat.is_ephemeral() => return Ok(Some(true)),
+            Err(error) if !is_unreadable(&error) => return Err(error),
+            Ok(Some(_)) | Err(_) => {}
         }
-        Ok(vanished)
+
+        // A name can also end with ten digits because it contains a timestamp.
+        let parent = client.retry_idempotent(|| client.exists(self.node.parent())).await?;
+        Ok(parent.map(|parent| !child.sequence.is_below(sequence_counter(&parent))))
     }
 
     async fn list(&self) -> Result<ChildNames, LockError> {

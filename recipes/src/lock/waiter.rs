@@ -12,11 +12,13 @@ use znode::{Error, ErrorKind, OneshotWatcher};
 use super::acquire::{LockQueue, Turn};
 use super::give_up::{GiveUpPolicy, QueueLimits, Step};
 use super::line::Ticket;
-use super::look::Looker;
+use super::look::{Looker, OwnNode};
 use super::place::{Place, PlaceListener};
-use super::view::Standing;
+use super::view::{Standing, View};
 use super::wait::Wait;
 use crate::error::LockError;
+use crate::node::Mode;
+use crate::node::identity::NodeIdentity;
 use crate::node::queue_node::QueueNode;
 use crate::node::sequence::{ContenderNode, QueuePosition};
 use crate::support::in_task::in_task;
@@ -69,9 +71,22 @@ impl LockQueue {
         let waiting = async move {
             let turn = queue.wait_until_first(contender, &mut ticket, None).await;
             drop(ticket);
-            turn
+            (turn, queue.client.runtime().now())
         };
-        in_task(self.client.runtime(), waiting).await
+        let (turn, read_at) = in_task(self.client.runtime(), waiting).await;
+        let node = match turn? {
+            Turn::First(node) => node,
+            turn => return Ok(turn),
+        };
+
+        // The caller may poll much later, after an operator has freed the lock that seemed stuck.
+        let granted = NodeIdentity { path: node.path().to_owned(), czxid: node.token(), read_at };
+        let is_current = Box::pin(granted.is_current(&self.client)).await;
+        if !is_current.map_err(|error| self.client_error(error))? {
+            node.log_deletion();
+            return Ok(Turn::Deleted);
+        }
+        Ok(Turn::First(node))
     }
 
     /// Does what [`wait_for_turn`](Self::wait_for_turn) does, for a call that reads the queue itself:
@@ -234,12 +249,12 @@ impl Waiter<'_> {
         listener: Option<PlaceListener<'_>>,
     ) -> Result<Turn<()>, LockError> {
         let client = &self.queue.client;
-        let mut looker = Looker::new(self.queue, self.node, self.own);
-        if let Some(children) = first_list {
-            looker.read_list(children, &mut self.ticket.reading.view).await?;
-            if self.ticket.reading.view.is_empty() {
-                return Ok(Turn::Deleted);
-            }
+        let looker = Looker { queue: self.queue, node: self.node, own: self.own };
+        if let Some(children) = first_list
+            && let OwnNode::Missing(_) =
+                looker.read_list(children, &mut self.ticket.reading).await?
+        {
+            return Ok(Turn::Deleted);
         }
 
         self.ticket.join(self.node);
@@ -259,8 +274,7 @@ impl Waiter<'_> {
                     return Ok(Turn::First(()));
                 }
                 Standing::Unknown => {}
-                // The list of an earlier call is about to replace the view.
-                Standing::Behind { .. } if self.ticket.reading.list.is_some() => {}
+                Standing::Behind { .. } if self.ticket.reading.is_listing() => {}
                 Standing::Behind { nearest, first, position } => {
                     match self.policy.step(waited, position, first, || client.random()) {
                         Step::GiveUp => return Ok(Turn::GaveUp),
@@ -275,8 +289,8 @@ impl Waiter<'_> {
                 }
             }
 
-            looker.look(&mut self.ticket.reading).await?;
-            if self.ticket.reading.view.is_empty() {
+            if let OwnNode::Missing(children) = looker.look(&mut self.ticket.reading).await? {
+                self.ticket.wake_missing(&children);
                 return Ok(Turn::Deleted);
             }
         }
@@ -291,11 +305,17 @@ impl Waiter<'_> {
             self.policy.time_left(self.waited(), self.ticket.reading.view.position(self.own));
         let deadline = time_left.and_then(|left| runtime.now().checked_add(left));
 
+        // The call gets the view of its predecessor. With their own, a burst of readers would keep
+        // memory that grows with the square of their number.
+        if time_left != Some(Duration::ZERO) && !self.ticket.is_oldest() {
+            self.ticket.reading.view = View::default();
+        }
+
         let ticket = &*self.ticket;
         let oldest = async {
             tokio::select! {
                 biased;
-                reading = ticket.until_oldest() => Some(reading),
+                reading = ticket.until_reading() => Some(reading),
                 () = sleep_until(runtime, deadline) => None,
                 // The stream ends with the session. If the runtime has ended, too, no task reads
                 // for an older call that is not polled.
@@ -339,7 +359,7 @@ impl Waiter<'_> {
         timeout: Option<Duration>,
         listener: Option<PlaceListener<'_>>,
     ) -> Result<(), LockError> {
-        let LockQueue { client, path, options, .. } = self.queue;
+        let LockQueue { client, path, naming, options, .. } = self.queue;
         tracing::debug!(
             session_id = %client.session_id(),
             path = self.node.path(),
@@ -353,7 +373,21 @@ impl Waiter<'_> {
         // The reply is short, but keeps the buffer into which a long list was read.
         drop(self.node.take_second_list());
 
-        let event = pin!(self.queue.wait_for_event(&place.ahead, &mut self.watch, timeout));
+        // If another client deletes this writer's node, the readers behind it need not wait for the
+        // reader ahead.
+        let ahead = naming.parse_contender(znode::path::name(&place.ahead));
+        let is_behind_reader = ahead.is_some_and(|ahead| ahead.mode == Mode::Shared);
+        let own_event = async {
+            self.ticket.until_reader_waits().await;
+            self.queue.wait_for_event(self.node.path(), &mut None, None).await
+        };
+        let event = pin!(async {
+            tokio::select! {
+                biased;
+                event = self.queue.wait_for_event(&place.ahead, &mut self.watch, timeout) => event,
+                event = own_event, if is_behind_reader => event,
+            }
+        });
         let waited = self.slow_warning.during(client, path, || place.ahead.clone(), event).await;
         waited.map_err(|error| self.queue.client_error(error))?;
 

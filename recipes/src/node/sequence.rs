@@ -61,6 +61,7 @@ pub(crate) struct UnknownChild<'a> {
     pub(crate) name: &'a str,
     /// The name without its sequence number.
     pub(crate) prefix: &'a str,
+    pub(crate) sequence: Sequence,
 }
 
 /// The position of a contender in a lock's wait queue.
@@ -123,7 +124,7 @@ const MARKERS: [&str; 9] =
     ["lock-", "__lock__", "__WRIT__", "__READ__", "__rlock__", "latch-", "lease-", "queue-", "qn-"];
 
 /// For how many prefixes of unknown children a lock asks the server. Each child can have its own.
-const UNKNOWN_PREFIXES_MAX: usize = 16;
+pub(crate) const UNKNOWN_PREFIXES_MAX: usize = 16;
 
 /// The minimum number of characters in a sequence number.
 const DIGITS: usize = 10;
@@ -209,14 +210,17 @@ impl Naming {
 
     /// Returns the newest unknown child with each prefix, for the newest [`UNKNOWN_PREFIXES_MAX`]
     /// prefixes. A holder is more likely to be among them than old data, and less likely to vanish.
+    /// The newest comes first. Leaves out children with a higher number than `sequence_max`.
     pub(crate) fn unknown_children<'a>(
         self,
         children: impl Iterator<Item = &'a str>,
         options: &NameOptions,
+        sequence_max: Option<Sequence>,
     ) -> Vec<UnknownChild<'a>> {
         let mut newest = BTreeMap::new();
         for name in children {
             if let Some((prefix, sequence)) = split_sequential(name)
+                && sequence_max.is_none_or(|max| sequence <= max)
                 && self.for_each_contender([name].into_iter(), options, drop) == Ok(Some(name))
             {
                 let child = newest.entry(prefix).or_insert((sequence, name));
@@ -227,7 +231,7 @@ impl Naming {
         let mut newest = Vec::from_iter(newest);
         newest.sort_unstable_by_key(|(_, child)| Reverse(*child));
         let newest = newest.into_iter().take(UNKNOWN_PREFIXES_MAX);
-        newest.map(|(prefix, (_, name))| UnknownChild { name, prefix }).collect()
+        newest.map(|(prefix, (sequence, name))| UnknownChild { name, prefix, sequence }).collect()
     }
 
     /// Calls `visit` with those children that are contenders for the lock, in no particular order.
@@ -477,6 +481,11 @@ impl<'a> NumberedName<'a> {
 }
 
 impl Sequence {
+    /// Returns whether a parent that gives out the number `next` next can have given out this one.
+    pub(crate) fn is_below(self, next: u32) -> bool {
+        i64::from(self.0) < i64::from(next)
+    }
+
     /// Returns the number with ten digits, as a server formats it.
     pub(crate) fn digits(self) -> String {
         format!("{:010}", self.0)

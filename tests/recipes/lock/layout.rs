@@ -187,20 +187,47 @@ async fn lock_is_refused_beside_an_ephemeral_child_with_an_unknown_name() {
 }
 
 #[tokio::test]
-async fn lock_is_refused_if_an_unknown_child_has_a_successor_by_the_time_it_asks() {
+async fn lock_is_refused_beside_an_unknown_holder_whose_waiter_has_just_left() {
     let fixture = Fixture::start().await;
     let (client, wire) = fixture.connect_wired().await;
     let other = fixture.connect().await;
     make_lock(&other).await;
     let create = || other.create(&format!("{LOCK}/n_"), "", CreateMode::EphemeralSequential);
-    let first = soon(create()).await.unwrap().path;
+    soon(create()).await.unwrap();
+    let waiter = soon(create()).await.unwrap().path;
 
-    let hand_over = wire.before(OpCode::Exists, 1, async || {
-        soon(create()).await.unwrap();
-        delete(&other, &first).await.unwrap();
-    });
-    let (locked, ()) = tokio::join!(soon(Mutex::new(&client, LOCK).lock()), hand_over);
+    let leave = wire.before(OpCode::Exists, 1, async || delete(&other, &waiter).await.unwrap());
+    let (locked, ()) = tokio::join!(soon(Mutex::new(&client, LOCK).lock()), leave);
     assert_eq!(locked.unwrap_err().kind(), LockErrorKind::OtherRecipe);
+}
+
+#[tokio::test]
+async fn lock_does_not_chase_sequential_items_that_come_and_go() {
+    let fixture = Fixture::start().await;
+    let (client, wire) = fixture.connect_wired().await;
+    let other = fixture.connect().await;
+    make_lock(&other).await;
+    let create = || other.create(&format!("{LOCK}/item_"), "", CreateMode::PersistentSequential);
+    let item = soon(create()).await.unwrap().path;
+
+    let replace = wire.before(OpCode::Exists, 1, async || {
+        soon(create()).await.unwrap();
+        delete(&other, &item).await.unwrap();
+    });
+    let (locked, ()) = tokio::join!(soon(Mutex::new(&client, LOCK).lock()), replace);
+    drop(locked.unwrap());
+    assert_eq!(wire.count(OpCode::Exists), 1);
+}
+
+#[tokio::test]
+async fn ephemeral_child_whose_name_ends_with_a_timestamp_blocks_nothing() {
+    let fixture = Fixture::start().await;
+    let client = fixture.connect().await;
+    make_lock(&client).await;
+    soon(client.create(&format!("{LOCK}/owner-1799464049"), "", CreateMode::Ephemeral))
+        .await
+        .unwrap();
+    drop(soon(Mutex::new(&client, LOCK).lock()).await.unwrap());
 }
 
 #[tokio::test]

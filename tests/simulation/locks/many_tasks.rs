@@ -5,9 +5,9 @@ use std::cell::RefCell;
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::{join_all, try_join_all};
-use tokio::time::sleep;
-use znode::{Acl, Client, ConnectOptions, ErrorKind, Perms, Supervisor, Version};
+use futures::future::{join_all, select_all, try_join_all};
+use tokio::time::{sleep, timeout};
+use znode::{Acl, Client, ConnectOptions, ErrorKind, Op, Perms, Supervisor, Version};
 use znode_recipes::{
     Guard, LockError, LockErrorKind, LockOptions, Mutex, ReadWriteLock, Semaphore,
 };
@@ -254,6 +254,59 @@ fn untaken_node_that_an_operator_has_deleted_grants_nothing() {
         theirs.delete(&untaken, Version::ANY).await.unwrap();
         let _held = waiting.await.unwrap();
         assert!(in_time(mutex(&ours).lock_within(9 * ROUND_TRIP)).await.unwrap().is_none());
+    });
+}
+
+#[test]
+fn caller_that_polls_long_after_its_grant_gets_no_guard_for_a_deleted_node() {
+    simulate(async |_, ours, theirs| {
+        let held = mutex(&theirs).lock().await.unwrap();
+        let mut caller = mutex(&ours).lock().boxed();
+        assert!(timeout(5 * ROUND_TRIP, &mut caller).await.is_err());
+        held.release().await.unwrap();
+
+        sleep(Duration::from_mins(1)).await; // virtual: the clock is paused
+        theirs.delete(&nodes(&theirs).await[0], Version::ANY).await.unwrap();
+        let held = mutex(&theirs).lock().await.unwrap();
+        assert!(timeout(9 * ROUND_TRIP, &mut caller).await.is_err());
+        held.release().await.unwrap();
+        caller.await.unwrap().release().await.unwrap();
+    });
+}
+
+#[test]
+fn reader_passes_a_writer_of_its_session_whose_node_is_deleted() {
+    for is_deleted_first in [true, false] {
+        simulate(async |_, ours, theirs| {
+            let _holder = ReadWriteLock::new(&theirs, LOCK).read().await.unwrap();
+            let lock = ReadWriteLock::new(&ours, LOCK);
+            tokio::spawn(lock.write());
+            assert_eq!(nodes_of(&lock).await, 2);
+            let (_, writer) = lock.participants().await.unwrap().remove(1);
+
+            if is_deleted_first {
+                theirs.delete(&writer, Version::ANY).await.unwrap();
+            }
+            let reader = tokio::spawn(lock.read());
+            if !is_deleted_first {
+                assert_eq!(nodes_of(&lock).await, 3);
+                theirs.delete(&writer, Version::ANY).await.unwrap();
+            }
+            drop(timeout(9 * ROUND_TRIP, reader).await.unwrap().unwrap().unwrap());
+        });
+    }
+}
+
+#[test]
+fn lock_is_granted_again_soon_after_all_its_nodes_were_deleted() {
+    simulate(async |_, ours, theirs| {
+        let _held = mutex(&theirs).lock().await.unwrap();
+        let callers: Vec<_> = (0..100).map(|_| tokio::spawn(mutex(&ours).lock())).collect();
+        let deletions = nodes(&theirs).await.into_iter().map(|node| Op::delete(node, Version::ANY));
+        theirs.multi(deletions).await.unwrap();
+
+        let (granted, ..) = timeout(9 * ROUND_TRIP, select_all(callers)).await.unwrap();
+        drop(granted.unwrap().unwrap());
     });
 }
 

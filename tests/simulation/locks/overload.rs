@@ -193,7 +193,7 @@ fn each_kind_of_lock_recovers_from_a_stall() {
     // The large form takes minutes without optimization.
     let is_large = znode_tests::support::scale() >= 50;
     for kind in KINDS {
-        for &processes in if is_large { &[1, 3, 20, 50, 100][..] } else { &[3] } {
+        for &processes in if is_large { &[1, 3, 20, 50, 100, 150][..] } else { &[3] } {
             assert_recovery(kind, processes, Ending::Timeout(10 * SECOND));
         }
     }
