@@ -650,7 +650,7 @@ async fn only_a_session_with_a_guard_asks_the_leader_and_many_guards_share_its_r
     let guard = lock(0).await.unwrap();
     assert_eq!(sent_in_a_minute().await, (0, 30));
 
-    let guards = futures::future::try_join_all((1..size(100, 10_000)).map(lock)).await.unwrap();
+    let guards = try_join_all((1..size(100, 10_000)).map(lock)).await.unwrap();
     assert_eq!(sent_in_a_minute().await, (0, 30));
 
     drop((guard, guards));

@@ -186,7 +186,10 @@ impl Job<'_> {
                 let latch = LeaderLatch::new(client, self.path).with_id(&id).with_options(options);
                 tokio::select! {
                     leads = latch.lead() => leads,
-                    other = another_leads(&latch, client), if !waits => return other.map(|_| None),
+                    other = another_leads(&latch, client), if !waits => {
+                        other?;
+                        return Ok(None);
+                    }
                 }
             }
         };
