@@ -225,6 +225,7 @@ async fn semaphore_counts_its_leases_after_the_probe_that_grants_its_mutex() {
 
     // At the head of the queue, a call watches its own node.
     crowd.assert_waits_after(soon(mutex.release())).await.unwrap();
+    assert_eq!(soon(semaphore.participants()).await.unwrap(), [lease.as_str()]);
     assert_eq!(wire.count(OpCode::MultiRead), 1);
     delete(&other, &lease).await.unwrap();
     crowd.assert_served(Crowd::LEN).await;
