@@ -78,7 +78,7 @@ async fn guard_survives_while_its_session_loads_a_cache_over_a_slow_link() {
 
         wire.slow(1_000_000);
         let guard = Mutex::new(&client, "/lock").lock().await.unwrap();
-        let began_at = tokio::time::Instant::now();
+        let began_at = crate::now();
         let loaded = guard.run(Cache::tree(&client, "/t").start()).await;
         let cache = loaded.unwrap_or_else(|error| panic!("nodes of {len} bytes: {error}")).unwrap();
         assert_eq!(cache.nodes().len(), 1 + parents + parents * children);
