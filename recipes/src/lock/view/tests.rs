@@ -163,8 +163,9 @@ fn node_that_is_being_deleted_is_looked_for_and_not_watched() {
 fn twin_of_a_late_create_grants_nothing_to_its_call() {
     let twin = name(Kind::OurWriter, 0);
     let own = twin.replace("__WRIT__0000000000", "__WRIT__0000000001");
-    assert!(!is_first(&list(&[twin.clone()]), &own));
-    assert!(!is_first(&list(&[twin, own.clone()]), &own));
+    let queue = [twin, own.clone()];
+    assert!(!is_first(&list(&queue[..1]), &own));
+    assert!(!is_first(&list(&queue), &own));
 }
 
 #[test]
@@ -195,7 +196,8 @@ proptest! {
         let mut queue = queue(&head);
         let mut view = list(&queue);
         let mut changes = changes.into_iter();
-        for own in queue[1..8].to_vec() {
+        let waiters = queue[1..8].to_vec();
+        for own in waiters {
             let mut change = |queue: &mut Vec<String>| match changes.next() {
                 Some(0) if queue[0] != own => downgrade(queue),
                 Some(at @ 1..=3) if node(&queue[at - 1]) < node(&own) => drop(queue.remove(at - 1)),
