@@ -207,6 +207,10 @@ async fn lock_does_not_chase_sequential_items_that_come_and_go() {
     let (client, wire) = fixture.connect_wired().await;
     let other = fixture.connect().await;
     make_lock(&other).await;
+    // This child has a higher number than any item.
+    soon(other.create(&format!("{LOCK}/run-1799464049"), "", CreateMode::Persistent))
+        .await
+        .unwrap();
     let create = || other.create(&format!("{LOCK}/item_"), "", CreateMode::PersistentSequential);
     let item = soon(create()).await.unwrap().path;
 
@@ -216,7 +220,7 @@ async fn lock_does_not_chase_sequential_items_that_come_and_go() {
     });
     let (locked, ()) = tokio::join!(soon(Mutex::new(&client, LOCK).lock()), replace);
     drop(locked.unwrap());
-    assert_eq!(wire.count(OpCode::Exists), 1);
+    assert_eq!(wire.count(OpCode::Exists), 2, "one for each prefix");
 }
 
 #[tokio::test]

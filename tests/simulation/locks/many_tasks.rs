@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::{join_all, select_all, try_join_all};
+use futures::future::{BoxFuture, join_all, select_all, try_join_all};
 use tokio::time::{sleep, timeout};
 use znode::{Acl, Client, ConnectOptions, ErrorKind, Op, Perms, Supervisor, Version};
 use znode_recipes::{
@@ -259,19 +259,30 @@ fn untaken_node_that_an_operator_has_deleted_grants_nothing() {
 
 #[test]
 fn caller_that_polls_long_after_its_grant_gets_no_guard_for_a_deleted_node() {
-    simulate(async |_, ours, theirs| {
-        let held = mutex(&theirs).lock().await.unwrap();
-        let mut caller = mutex(&ours).lock().boxed();
-        assert!(timeout(5 * ROUND_TRIP, &mut caller).await.is_err());
-        held.release().await.unwrap();
+    let locks: [fn(&Client) -> BoxFuture<'static, Result<Guard, LockError>>; 2] = [
+        |client| mutex(client).lock().boxed(),
+        |client| Semaphore::new(client, LOCK, 1).acquire().boxed(),
+    ];
+    for (lock, parent) in locks.into_iter().zip([LOCK, "/lock/leases"]) {
+        for has_to_wait in [true, false] {
+            simulate(async |_, ours, theirs| {
+                let held = if has_to_wait { Some(lock(&theirs).await.unwrap()) } else { None };
+                let mut caller = lock(&ours);
+                // A new semaphore checks its path first.
+                let polled_for = if has_to_wait || parent != LOCK { 3 } else { 1 } * ROUND_TRIP / 2;
+                assert!(timeout(polled_for, &mut caller).await.is_err());
+                drop(held);
 
-        sleep(Duration::from_mins(1)).await; // virtual: the clock is paused
-        theirs.delete(&nodes(&theirs).await[0], Version::ANY).await.unwrap();
-        let held = mutex(&theirs).lock().await.unwrap();
-        assert!(timeout(9 * ROUND_TRIP, &mut caller).await.is_err());
-        held.release().await.unwrap();
-        caller.await.unwrap().release().await.unwrap();
-    });
+                sleep(Duration::from_mins(1)).await; // virtual: the clock is paused
+                let [untaken] = &theirs.get_children(parent).await.unwrap()[..] else { panic!() };
+                theirs.delete(&format!("{parent}/{untaken}"), Version::ANY).await.unwrap();
+                let held = lock(&theirs).await.unwrap();
+                assert!(timeout(9 * ROUND_TRIP, &mut caller).await.is_err(), "{parent}");
+                held.release().await.unwrap();
+                caller.await.unwrap().release().await.unwrap();
+            });
+        }
+    }
 }
 
 #[test]
