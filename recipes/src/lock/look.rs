@@ -11,7 +11,7 @@ use super::acquire::LockQueue;
 use super::view::{Probe, View};
 use crate::error::LockError;
 use crate::node::queue_node::QueueNode;
-use crate::node::sequence::{ContenderNode, Refusal, UNKNOWN_PREFIXES_MAX, UnknownChild};
+use crate::node::sequence::{ContenderNode, Refusal, Sequence, UNKNOWN_PREFIXES_MAX, UnknownChild};
 use crate::support::retry::is_unreadable;
 
 /// What a call has read of the queue, and what it is reading. The next call continues with both.
@@ -105,7 +105,7 @@ impl Looker<'_> {
         reading.view = View::default();
 
         let LockQueue { naming, options, .. } = self.queue;
-        let mut newest_unknown = None;
+        let mut vanished = None;
         loop {
             let contenders = naming.contenders(children.iter(), &options.names);
             let contenders = contenders.map_err(|refusal| self.refused(refusal))?;
@@ -115,48 +115,49 @@ impl Looker<'_> {
 
             let mut unknown = Vec::new();
             if contenders.len() < children.iter().len() {
-                unknown = naming.unknown_children(children.iter(), &options.names, newest_unknown);
+                unknown = naming.unknown_children(children.iter(), &options.names, vanished);
             }
-            if self.are_harmless(&unknown, &mut reading.data_prefixes).await? {
+            vanished = self.check_unknown(&unknown, &mut reading.data_prefixes).await?;
+            if vanished.is_none() {
                 reading.view = View::of_list(contenders);
                 return Ok(OwnNode::Exists);
             }
 
             // A child has vanished, and an older one with its prefix may have the lock. Newer ones
             // could as well come after the grant. Without them, each round has fewer children left.
-            newest_unknown = unknown.first().map(|child| child.sequence);
             children = self.list().await?;
         }
     }
 
     /// Asks whether these children are data, unless their prefixes are among the `data_prefixes`.
-    /// Returns `false` if one has vanished since the list, and so has given no answer.
+    /// Returns the number of the newest one that has vanished since the list, and so has given no
+    /// answer.
     ///
     /// # Errors
     /// `OtherRecipe` if one may hold the lock of another library.
-    async fn are_harmless(
+    async fn check_unknown(
         &self,
         unknown: &[UnknownChild<'_>],
         data_prefixes: &mut VecDeque<String>,
-    ) -> Result<bool, LockError> {
+    ) -> Result<Option<Sequence>, LockError> {
         let mut new = unknown.to_vec();
         new.retain(|child| !data_prefixes.iter().any(|prefix| prefix == child.prefix));
         let answers = join_all(new.iter().map(|child| self.is_data(child))).await;
 
-        let mut has_all_answers = true;
+        let mut vanished = None;
         for (child, is_data) in new.iter().zip(answers).rev() {
             match is_data.map_err(|error| self.queue.client_error(error))? {
                 Some(true) => data_prefixes.push_back(child.prefix.to_owned()),
                 Some(false) => {
                     return Err(self.refused(Refusal::UnknownLock(child.name.to_owned())));
                 }
-                None => has_all_answers = false,
+                None => vanished = vanished.max(Some(child.sequence)),
             }
             if data_prefixes.len() > UNKNOWN_PREFIXES_MAX {
                 data_prefixes.pop_front();
             }
         }
-        Ok(has_all_answers)
+        Ok(vanished)
     }
 
     /// Returns whether a child certainly is no ephemeral sequential node, or `None` if it is gone.

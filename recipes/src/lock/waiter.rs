@@ -2,6 +2,7 @@
 
 use std::future::pending;
 use std::pin::pin;
+use std::slice;
 use std::time::Duration;
 
 use futures::stream::StreamExt;
@@ -18,7 +19,6 @@ use super::view::{Standing, View};
 use super::wait::Wait;
 use crate::error::LockError;
 use crate::node::Mode;
-use crate::node::identity::NodeIdentity;
 use crate::node::queue_node::QueueNode;
 use crate::node::sequence::{ContenderNode, QueuePosition};
 use crate::support::in_task::in_task;
@@ -63,7 +63,7 @@ impl LockQueue {
         let contender = self.create_node(node, &mut ticket, limits).await?;
         if let Some(own) = self.holder_by_first_list(&contender) {
             ticket.leave_as_holder(own, contender.node.token());
-            return Ok(Turn::First(contender.node));
+            return self.confirm(contender.node, contender.started_at).await;
         }
 
         // Later calls of the session wait for this one, and its caller may stop polling.
@@ -74,19 +74,10 @@ impl LockQueue {
             (turn, queue.client.runtime().now())
         };
         let (turn, read_at) = in_task(self.client.runtime(), waiting).await;
-        let node = match turn? {
-            Turn::First(node) => node,
-            turn => return Ok(turn),
-        };
-
-        // The caller may poll much later, after an operator has freed the lock that seemed stuck.
-        let granted = NodeIdentity { path: node.path().to_owned(), czxid: node.token(), read_at };
-        let is_current = Box::pin(granted.is_current(&self.client)).await;
-        if !is_current.map_err(|error| self.client_error(error))? {
-            node.log_deletion();
-            return Ok(Turn::Deleted);
+        match turn? {
+            Turn::First(node) => self.confirm(node, read_at).await,
+            turn => Ok(turn),
         }
-        Ok(Turn::First(node))
     }
 
     /// Does what [`wait_for_turn`](Self::wait_for_turn) does, for a call that reads the queue itself:
@@ -164,6 +155,16 @@ impl LockQueue {
                 Ok(Turn::Deleted)
             }
         }
+    }
+
+    /// Returns the turn of a node that was the first one at `read_at`.
+    async fn confirm(
+        &self,
+        node: QueueNode,
+        read_at: Instant,
+    ) -> Result<Turn<QueueNode>, LockError> {
+        let exists = self.still_exist(slice::from_ref(&node), read_at).await?;
+        Ok(if exists { Turn::First(node) } else { Turn::Deleted })
     }
 
     /// Watches a queue node. Returns `None` if it does not exist. The watch is set by `get_data`,

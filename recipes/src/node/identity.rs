@@ -24,9 +24,7 @@ impl NodeIdentity {
     /// Returns whether a write that is queued now can be expected to reach this node. Sends no
     /// request if the node was read a moment ago, and the write would not wait for a connection.
     pub(crate) async fn is_current(&self, client: &Client) -> Result<bool, Error> {
-        let age = client.runtime().now() - self.read_at;
-        let is_fresh = age < READ_AGE_MAX && client.state().is_connected();
-        Ok(is_fresh || self.exists(client).await?)
+        Ok(is_fresh(client, self.read_at) || self.exists(client).await?)
     }
 
     /// Returns whether this node exists, after all earlier requests of the session were executed.
@@ -35,4 +33,9 @@ impl NodeIdentity {
         let stat = client.retry_idempotent_write(attempt).await?;
         Ok(stat.is_some_and(|stat| stat.czxid == self.czxid))
     }
+}
+
+/// Returns whether what was read at this time needs no second read.
+pub(crate) fn is_fresh(client: &Client, read_at: Instant) -> bool {
+    client.runtime().now() - read_at < READ_AGE_MAX && client.state().is_connected()
 }
