@@ -259,7 +259,9 @@ fn untaken_node_that_an_operator_has_deleted_grants_nothing() {
 
 #[test]
 fn caller_that_polls_long_after_its_grant_gets_no_guard_for_a_deleted_node() {
-    let locks: [fn(&Client) -> BoxFuture<'static, Result<Guard, LockError>>; 2] = [
+    type Lock = fn(&Client) -> BoxFuture<'static, Result<Guard, LockError>>;
+
+    let locks: [Lock; 2] = [
         |client| mutex(client).lock().boxed(),
         |client| Semaphore::new(client, LOCK, 1).acquire().boxed(),
     ];
