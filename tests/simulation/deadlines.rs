@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use znode::__private::Random;
 use znode::{Client, ConnectOptions, CreateMode, HostPort, Version};
-use znode_recipes::{Guard, LockOptions, Mutex};
+use znode_recipes::{Guard, GuardState, LockOptions, LostReason, Mutex};
 use znode_testing::{ClusterSpec, Fault, Faults, InstanceSpec, World};
 
 use crate::{SECOND, now, seeds};
@@ -108,7 +108,8 @@ async fn check_deadline(world: World, server: u64, timeout: Duration) -> bool {
     let (granted, was_session_alive) = next.await.unwrap();
     assert!(reported <= Some(granted), "the lock was granted before a reported deadline");
     if was_session_alive {
-        assert!(is_strict, "only a strict guard deletes its node when it is overdue");
+        let overdue = GuardState::Lost(LostReason::Overdue);
+        assert_eq!(guard.state(), overdue, "only an overdue guard deletes its node");
         return false;
     }
     // The session has ended. A delayed reply can have extended the deadline after the other client
