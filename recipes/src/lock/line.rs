@@ -7,7 +7,7 @@
 //! The exception is a deleted node, so a writer with readers behind it also watches its own.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::poll_fn;
+use std::future::{pending, poll_fn};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 
@@ -22,6 +22,11 @@ use crate::node::Mode;
 use crate::node::queue_node::QueueNode;
 use crate::node::sequence::{ContenderNode, Naming};
 
+/// How many names the first lists of a line's readers may have in flight together. Such a list saves
+/// a reader a round trip. But if the lists wait behind each other, the readers' nodes stay for longer,
+/// which makes the next lists longer still. So further readers share a list, as blocked calls do.
+const NAMES_IN_FLIGHT_MAX: usize = 1024;
+
 /// A call's part in a line, from before it creates its node. Dropping it leaves the line.
 pub(super) struct Ticket {
     lines: Arc<Lines>,
@@ -35,8 +40,18 @@ pub(super) struct Ticket {
     is_granted: bool,
 }
 
+/// The path of a node that a call has to wait for.
+#[derive(PartialEq)]
+pub(super) enum Blocker {
+    /// The node of an older call in the line.
+    Call(String),
+    /// The writer's node that an older reader of the line has last waited for. It may be gone.
+    Writer(String),
+}
+
 enum Stage {
-    Creating,
+    /// Holds the number of first lists that the line's readers had sent up to this call.
+    Creating(usize),
     Waiting(Age),
     Left,
 }
@@ -65,6 +80,7 @@ struct Line {
     /// The number of tickets, including those whose nodes are still being created.
     calls: usize,
     exclusive_calls: usize,
+    first_lists: FirstLists,
     waiting: BTreeMap<Age, Call>,
     /// What a call has left behind, with the `czxid` of that call's node.
     reading: Option<(Zxid, Reading)>,
@@ -72,11 +88,23 @@ struct Line {
     writer: Option<(Zxid, String)>,
 }
 
+/// The lists that have followed the `create`s of a line's readers. Replies arrive in the order of
+/// their requests, so a later reply also accounts for the list of a cancelled call.
+#[derive(Default)]
+struct FirstLists {
+    sent: usize,
+    arrived: usize,
+    /// The length of the newest one that has arrived.
+    len: usize,
+}
+
 struct Call {
     mode: Mode,
     /// Whether another call's list has lacked this call's node.
     may_be_deleted: bool,
-    /// Wakes the call once it has to read the queue, and the oldest call once a reader enters.
+    /// Whether the call has timed out, and waits only for a reason to give up.
+    awaits_blocker: bool,
+    /// Wakes the call when something changes that it waits for.
     waker: Option<Waker>,
 }
 
@@ -117,17 +145,20 @@ impl Ticket {
         }
     }
 
-    /// Counts the call in its line. Returns whether the lock may be free for it, so that a list
-    /// should follow its `create`. A wrong answer costs only that list, or a round trip.
+    /// Counts the call in its line. Returns whether a list should follow its `create`, because the
+    /// lock may be free for it. A wrong answer costs only that list, or a round trip.
     pub(super) fn enter(&mut self) -> bool {
-        self.stage = Stage::Creating;
         let mut lines = self.lines.lock();
         let line = lines.entry(self.key.clone()).or_default();
-        let may_be_free = match self.mode {
+        let FirstLists { sent, arrived, len } = line.first_lists;
+        let has_list = match self.mode {
             Mode::Exclusive => line.calls == 0,
-            Mode::Shared => line.exclusive_calls == 0 && line.writer.is_none(),
+            Mode::Shared if line.exclusive_calls > 0 || line.writer.is_some() => false,
+            Mode::Shared => (sent - arrived) * len.max(sent - arrived) < NAMES_IN_FLIGHT_MAX,
         };
 
+        line.first_lists.sent += usize::from(has_list && self.mode == Mode::Shared);
+        self.stage = Stage::Creating(line.first_lists.sent);
         line.calls += 1;
         match self.mode {
             Mode::Exclusive => line.exclusive_calls += 1,
@@ -136,15 +167,27 @@ impl Ticket {
                 wake(lines, waker);
             }
         }
-        may_be_free
+        has_list
+    }
+
+    /// Records that the reply to the call's `create` has arrived, and the list that has followed it.
+    pub(super) fn record_reply(&self, first_list: Option<&ChildNames>) {
+        let (&Stage::Creating(sent), Mode::Shared) = (&self.stage, self.mode) else { return };
+        self.with_line(|Line { first_lists, .. }| {
+            first_lists.arrived = first_lists.arrived.max(sent);
+            if let Some(children) = first_list {
+                first_lists.len = children.iter().len();
+            }
+        });
     }
 
     /// Takes the place of `node` among the waiting calls.
     pub(super) fn join(&mut self, node: &QueueNode) {
         let age = (node.token(), node.path().into());
         self.with_line(|line| {
-            line.waiting
-                .insert(age.clone(), Call { mode: self.mode, may_be_deleted: false, waker: None });
+            let call =
+                Call { mode: self.mode, may_be_deleted: false, awaits_blocker: false, waker: None };
+            line.waiting.insert(age.clone(), call);
             // The call's own list is newer than what an earlier call has left.
             if !self.reading.view.is_empty() && line.is_oldest(&age) {
                 line.reading = None;
@@ -184,7 +227,7 @@ impl Ticket {
 
     /// Waits until the line has a reader. Only the oldest call is woken for that.
     pub(super) async fn until_reader_waits(&self) {
-        let Stage::Waiting(age) = &self.stage else { return };
+        let Stage::Waiting(age) = &self.stage else { return pending().await };
         poll_fn(|cx| {
             self.with_line(|line| {
                 line.call(age).waker = Some(cx.waker().clone());
@@ -197,6 +240,7 @@ impl Ticket {
     /// Lets all calls whose nodes are missing in this list read the queue. If their parent was
     /// deleted, they would otherwise learn of that in turn, and the lock would stay free meanwhile.
     pub(super) fn wake_missing(&self, children: &ChildNames) {
+        let Stage::Waiting(_) = self.stage else { return };
         let children: BTreeSet<_> = children.iter().collect();
         let mut lines = self.lines.lock();
         let mut wakers = Vec::new();
@@ -209,36 +253,53 @@ impl Ticket {
         wake(lines, wakers);
     }
 
-    /// Returns the path of the nearest node in the line that this call has to wait for.
-    pub(super) fn blocking_call(&self) -> Option<String> {
+    /// Returns what the line knows of a node that this call has to wait for.
+    pub(super) fn blocker(&self) -> Option<Blocker> {
         let Stage::Waiting(age) = &self.stage else { return None };
-        self.with_line(|line| {
-            let mut older = line.waiting.range(..age);
-            let ((_, path), _) = older.rfind(|(_, call)| call.mode.excludes(self.mode))?;
-            Some(path.to_string())
+        self.with_line(|line| line.blocker(age, self.mode))
+    }
+
+    /// Waits until the line knows of a blocker, other than one that is `gone`.
+    pub(super) async fn until_blocker(&self, gone: Option<&Blocker>) -> Blocker {
+        let Stage::Waiting(age) = &self.stage else { return pending().await };
+        poll_fn(|cx| {
+            self.with_line(|line| {
+                let call = line.call(age);
+                call.awaits_blocker = true;
+                call.waker = Some(cx.waker().clone());
+                let blocker = line.blocker(age, self.mode).filter(|blocker| Some(blocker) != gone);
+                blocker.map_or(Poll::Pending, Poll::Ready)
+            })
         })
+        .await
     }
 
-    /// Returns the path of the writer's node that an older reader of the line has last waited for.
-    pub(super) fn blocking_writer(&self) -> Option<String> {
-        let Stage::Waiting((own, _)) = &self.stage else { return None };
-        let (reader, writer) = self.with_line(|line| line.writer.clone())?;
-        (reader < *own).then_some(writer)
-    }
-
-    /// Records the node that this call waits for.
+    /// Records the node that this call waits for, if it is the oldest one.
     pub(super) fn set_blocker(&self, path: &str) {
-        if let Stage::Waiting((czxid, _)) = &self.stage
-            && self.mode == Mode::Shared
-        {
-            self.with_line(|line| line.writer = Some((*czxid, path.to_owned())));
+        let Stage::Waiting(age) = &self.stage else { return };
+        let mut lines = self.lines.lock();
+        let line = line_of(&mut lines, &self.key);
+        if !line.is_oldest(age) {
+            return;
+        }
+
+        if self.mode == Mode::Shared {
+            line.writer = Some((age.0, path.to_owned()));
+        }
+        // Only a reader can lack a blocker in its line.
+        if line.calls > line.exclusive_calls {
+            let calls = line.waiting.values_mut().filter(|call| call.awaits_blocker);
+            let wakers: Vec<_> = calls.filter_map(|call| call.waker.take()).collect();
+            wake(lines, wakers);
         }
     }
 
     /// Records that the call has the lock.
     pub(super) fn set_granted(&mut self) {
         self.is_granted = true;
-        if self.mode == Mode::Shared {
+        if let Stage::Waiting(_) = self.stage
+            && self.mode == Mode::Shared
+        {
             self.with_line(|line| line.writer = None);
         }
     }
@@ -247,6 +308,12 @@ impl Ticket {
     /// next call can watch that node without a list.
     pub(super) fn leave_as_holder(&mut self, own: ContenderNode<'_>, czxid: Zxid) {
         self.leave_with(|| Some((czxid, Reading::new(View::of_list(vec![own])))));
+    }
+
+    /// Leaves the line, because the call reads the queue before it is the oldest. Otherwise the later
+    /// calls would wait for its replies, reach their limits meanwhile, and read the queue, too.
+    pub(super) fn step_aside(&mut self) {
+        self.leave_with(|| None);
     }
 
     /// Leaves the line, and passes on what the call has read.
@@ -264,7 +331,7 @@ impl Ticket {
 
     fn leave_with(&mut self, left_behind: impl FnOnce() -> Option<(Zxid, Reading)>) {
         let age = match std::mem::replace(&mut self.stage, Stage::Left) {
-            Stage::Creating => None,
+            Stage::Creating(_) => None,
             Stage::Waiting(age) => Some(age),
             Stage::Left => return,
         };
@@ -313,6 +380,15 @@ impl Lines {
 impl Line {
     fn is_oldest(&self, age: &Age) -> bool {
         self.waiting.keys().next() == Some(age)
+    }
+
+    fn blocker(&self, age: &Age, mode: Mode) -> Option<Blocker> {
+        let mut older = self.waiting.range(..age);
+        if let Some(((_, path), _)) = older.rfind(|(_, call)| call.mode.excludes(mode)) {
+            return Some(Blocker::Call(path.to_string()));
+        }
+        let (reader, writer) = self.writer.as_ref()?;
+        (*reader < age.0).then(|| Blocker::Writer(writer.clone()))
     }
 
     fn call(&mut self, age: &Age) -> &mut Call {

@@ -8,12 +8,12 @@ use std::time::Duration;
 use futures::stream::StreamExt;
 use tokio::time::Instant;
 use znode::__private::{ChildNames, ClientInternals};
-use znode::{Error, ErrorKind, OneshotWatcher};
+use znode::{Client, Error, ErrorKind, OneshotWatcher};
 
 use super::acquire::{LockQueue, Turn};
 use super::give_up::{GiveUpPolicy, QueueLimits, Step};
-use super::line::Ticket;
-use super::look::{Looker, OwnNode};
+use super::line::{Blocker, Ticket};
+use super::look::{Looker, OwnNode, Reading};
 use super::place::{Place, PlaceListener};
 use super::view::{Standing, View};
 use super::wait::Wait;
@@ -46,6 +46,13 @@ struct Waiter<'a> {
     /// A watch that has not fired yet, with its path.
     watch: Option<(String, OneshotWatcher)>,
     slow_warning: SlowAcquireWarning,
+}
+
+/// How the wait in a line ends.
+enum Exit {
+    /// The call reads the queue, and may continue what another call has read.
+    Reads(Option<Reading>),
+    GivesUp,
 }
 
 impl LockQueue {
@@ -103,15 +110,16 @@ impl LockQueue {
     ) -> Result<Contender, LockError> {
         let started_at = self.client.runtime().now();
         let data = self.options.node_data(&self.client);
-        let may_be_free = ticket.enter();
+        let has_list = ticket.enter();
 
         // Only a list shows whether too many contenders are ahead.
-        let created = if may_be_free || limits.ahead_max.is_some() {
+        let created = if has_list || limits.ahead_max.is_some() {
             node.enter(data).await.map(Some)
         } else {
             node.create(data).await.map(|()| None)
         };
         let first_list = created.map_err(|error| self.client_error(error))?;
+        ticket.record_reply(first_list.as_ref());
         Ok(Contender { node, first_list, limits, started_at })
     }
 
@@ -277,15 +285,14 @@ impl Waiter<'_> {
                 Standing::Unknown => {}
                 Standing::Behind { .. } if self.ticket.reading.is_listing() => {}
                 Standing::Behind { nearest, first, position } => {
+                    let place = Place { position, ahead: self.node.sibling(nearest) };
+                    self.ticket.set_blocker(&place.ahead);
                     match self.policy.step(waited, position, first, || client.random()) {
                         Step::GiveUp => return Ok(Turn::GaveUp),
                         // Reads are faster than deletions. The `sync` makes the next look wait for
                         // those. The call queues the request, so its reply need not be awaited.
                         Step::LookAgain => drop(client.sync("/")),
-                        Step::Watch(timeout) => {
-                            let place = Place { position, ahead: self.node.sibling(nearest) };
-                            self.wait_at(&place, timeout, listener).await?;
-                        }
+                        Step::Watch(timeout) => self.wait_at(&place, timeout, listener).await?,
                     }
                 }
             }
@@ -297,14 +304,16 @@ impl Waiter<'_> {
         }
     }
 
-    /// Waits until the call has to read the queue itself: it is the oldest in its line, or has
-    /// reached a limit. Returns `false` if it gives up without a look.
+    /// Waits until the call has to read the queue itself, usually because it is the oldest in its line.
+    /// Returns `false` if it gives up before that.
     async fn wait_in_line(&mut self) -> Result<bool, LockError> {
         let LockQueue { client, path, .. } = self.queue;
         let runtime = client.runtime();
-        let time_left =
-            self.policy.time_left(self.waited(), self.ticket.reading.view.position(self.own));
+        let waited = self.waited();
+        let time_left = self.policy.time_left(waited, self.ticket.reading.view.position(self.own));
         let deadline = time_left.and_then(|left| runtime.now().checked_add(left));
+        let is_timeout =
+            time_left.is_some_and(|left| self.policy.is_timed_out(waited.saturating_add(left)));
 
         // The call gets the view of its predecessor. With their own, a burst of readers would keep
         // memory that grows with the square of their number.
@@ -313,44 +322,40 @@ impl Waiter<'_> {
         }
 
         let ticket = &*self.ticket;
-        let oldest = async {
+        let limit = async {
+            sleep_until(runtime, deadline).await;
+            if !is_timeout {
+                // Only a look shows whether the call's position has changed.
+                return Ok(Exit::Reads(None));
+            }
+            until_blocked(client, ticket).await.map(|()| Exit::GivesUp)
+        };
+        let exit = async {
             tokio::select! {
                 biased;
-                reading = ticket.until_reading() => Some(reading),
-                () = sleep_until(runtime, deadline) => None,
+                reading = ticket.until_reading() => Ok(Exit::Reads(reading)),
+                exit = limit => exit,
                 // The stream ends with the session. If the runtime has ended, too, no task reads
                 // for an older call that is not polled.
-                () = async { client.states().for_each(|_| async {}).await } => Some(None),
+                () = async { client.states().for_each(|_| async {}).await } => Ok(Exit::Reads(None)),
             }
         };
-        let find_blocker = || {
-            let blocker = ticket.blocking_call().or_else(|| ticket.blocking_writer());
-            blocker.unwrap_or_else(|| path.to_string())
+        let find_blocker = || match ticket.blocker() {
+            Some(Blocker::Call(blocker) | Blocker::Writer(blocker)) => blocker,
+            None => path.to_string(),
         };
-        let oldest = self.slow_warning.during(client, path, find_blocker, pin!(oldest)).await;
+        let exit = self.slow_warning.during(client, path, find_blocker, pin!(exit)).await;
 
-        match oldest {
-            Some(Some(reading)) => self.ticket.reading = reading,
-            None if self.policy.is_timed_out(self.waited()) => {
-                return Ok(!self.is_blocked().await?);
-            }
-            Some(None) | None => {}
+        let Exit::Reads(reading) = exit.map_err(|error| self.queue.client_error(error))? else {
+            return Ok(false);
+        };
+        if let Some(reading) = reading {
+            self.ticket.reading = reading;
+        }
+        if !self.ticket.is_oldest() {
+            self.ticket.step_aside();
         }
         Ok(true)
-    }
-
-    /// Returns whether a call that is not the oldest in its line certainly has to wait. It can then
-    /// give up at once: the oldest call stays until the lock is not free; see [`GiveUpPolicy`].
-    async fn is_blocked(&self) -> Result<bool, LockError> {
-        if self.ticket.blocking_call().is_some() {
-            return Ok(true);
-        }
-
-        // Only readers are ahead in the line, and they may not know yet that their writer has gone.
-        let Some(writer) = self.ticket.blocking_writer() else { return Ok(false) };
-        let client = &self.queue.client;
-        let stat = client.retry_idempotent(|| client.exists(&writer)).await;
-        Ok(stat.map_err(|error| self.queue.client_error(error))?.is_some())
     }
 
     /// Waits until the node ahead changes, for at most `timeout`.
@@ -370,7 +375,6 @@ impl Waiter<'_> {
         if let Some(listener) = listener {
             listener.report(place);
         }
-        self.ticket.set_blocker(&place.ahead);
         // The reply is short, but keeps the buffer into which a long list was read.
         drop(self.node.take_second_list());
 
@@ -406,6 +410,20 @@ impl Waiter<'_> {
     fn waited(&self) -> Duration {
         self.queue.client.runtime().now() - self.started_at
     }
+}
+
+/// Waits until it is certain that a call which is not the oldest in its line has to wait. It can then
+/// give up without a look: the oldest call stays until the lock is not free; see [`GiveUpPolicy`].
+async fn until_blocked(client: &Client, ticket: &Ticket) -> Result<(), Error> {
+    let mut gone = None;
+    while let Blocker::Writer(writer) = ticket.until_blocker(gone.as_ref()).await {
+        // The readers ahead in the line may not know yet that their writer has gone.
+        if client.retry_idempotent(|| client.exists(&writer)).await?.is_some() {
+            break;
+        }
+        gone = Some(Blocker::Writer(writer));
+    }
+    Ok(())
 }
 
 /// Waits until `deadline`, or forever if there is none.

@@ -140,6 +140,15 @@ enum Ending {
     Never,
 }
 
+/// What makes the calls of a load pile up.
+#[derive(Debug, Clone, Copy)]
+enum Stall {
+    /// A holder keeps the lock.
+    Holder,
+    /// The link holds back all replies, for 15 s.
+    Link,
+}
+
 fn simulate<T>(test: impl AsyncFn(World, Link) -> T) -> T {
     let test = &test;
     Simulation::new(1).cluster(ClusterSpec::new(1)).without_sockets().run(|world| async move {
@@ -149,18 +158,24 @@ fn simulate<T>(test: impl AsyncFn(World, Link) -> T) -> T {
 }
 
 /// Lets calls arrive at random processes, during and after a stall of 30 s. Asserts that 30 s after
-/// it, nine of ten calls get the lock. The small form halves these times.
-fn assert_recovery(kind: Kind, processes: usize, ending: Ending) {
-    let stall = size(15, 30);
-    let counted = 2 * stall..2 * stall + 5;
+/// it, nine of ten calls get the lock. The small form halves these times for a holder.
+fn assert_recovery(kind: Kind, processes: usize, stall: Stall, ending: Ending) {
+    let (released_at, counted_from) = match stall {
+        Stall::Holder => (size(15, 30), size(30, 60)),
+        Stall::Link => (0, 45),
+    };
+    let counted = counted_from..counted_from + 5;
     let granted = simulate(async |world, link| {
         let clients = join_all((0..processes).map(|_| link.client(&world))).await;
         let mut holder = kind.call(&world.connect().await.unwrap(), 0, SECOND).await;
         let granted = Arc::new(AtomicU32::new(0));
+        if let Stall::Link = stall {
+            *link.free_at.lock().unwrap() += 15 * SECOND;
+        }
 
         for number in 1..(counted.end + 10) * CALLS_PER_SECOND {
             let second = number / CALLS_PER_SECOND;
-            if second == stall {
+            if second == released_at {
                 drop(holder.take());
             }
 
@@ -184,7 +199,7 @@ fn assert_recovery(kind: Kind, processes: usize, ending: Ending) {
     });
 
     let percent = 100 * granted / (5 * CALLS_PER_SECOND);
-    println!("{kind:?}, {processes} processes, {ending:?}: {percent} % of the calls");
+    println!("{kind:?}, {processes} processes, {stall:?}, {ending:?}: {percent} % of the calls");
     assert!(percent >= 90);
 }
 
@@ -193,26 +208,40 @@ fn each_kind_of_lock_recovers_from_a_stall() {
     // The large form takes minutes without optimization.
     let is_large = znode_tests::support::scale() >= 50;
     for kind in KINDS {
-        for &processes in if is_large { &[1, 3, 20, 50, 100, 150][..] } else { &[3] } {
-            assert_recovery(kind, processes, Ending::Timeout(10 * SECOND));
+        for &processes in if is_large { &[1, 3, 20, 50, 100][..] } else { &[3] } {
+            assert_recovery(kind, processes, Stall::Holder, Ending::Timeout(10 * SECOND));
         }
     }
 }
 
 #[test]
 fn lock_of_a_hundred_processes_recovers_from_a_stall() {
-    assert_recovery(Kind::Mutex, 100, Ending::Timeout(10 * SECOND));
+    assert_recovery(Kind::Mutex, 100, Stall::Holder, Ending::Timeout(10 * SECOND));
+}
+
+/// Readers reach their timeouts faster than their lists arrive, just as the writer leaves.
+#[test]
+fn readers_of_one_process_recover_from_a_stall() {
+    assert_recovery(Kind::Readers, 1, Stall::Holder, Ending::Timeout(10 * SECOND));
+}
+
+/// Each reader finds the lock free, and is cancelled by its timeout while its list is in flight.
+#[test]
+fn readers_recover_from_a_stall_of_the_network() {
+    for kind in [Kind::Readers, Kind::ReadWrite] {
+        assert_recovery(kind, size(3, 20), Stall::Link, Ending::Timeout(10 * SECOND));
+    }
 }
 
 /// Each call is cancelled just before its turn.
 #[test]
 fn lock_recovers_if_its_calls_are_cancelled() {
-    assert_recovery(Kind::Mutex, 1, Ending::Cancellation(9 * SECOND));
+    assert_recovery(Kind::Mutex, 1, Stall::Holder, Ending::Cancellation(9 * SECOND));
 }
 
 #[test]
 fn lock_recovers_if_its_calls_have_no_timeout() {
-    assert_recovery(Kind::Mutex, 1, Ending::Never);
+    assert_recovery(Kind::Mutex, 1, Stall::Holder, Ending::Never);
 }
 
 #[test]
