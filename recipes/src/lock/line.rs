@@ -84,8 +84,8 @@ struct Line {
     waiting: BTreeMap<Age, Call>,
     /// What a call has left behind, with the `czxid` of that call's node.
     reading: Option<(Zxid, Reading)>,
-    /// The path of the writer's node that a reader waits for, with the `czxid` of that reader's node.
-    writer: Option<(Zxid, String)>,
+    /// Whether a reader has waited for a writer since the last reader has got the lock.
+    is_reader_blocked: bool,
 }
 
 /// The lists that have followed the `create`s of a line's readers. Replies arrive in the order of
@@ -102,6 +102,8 @@ struct Call {
     mode: Mode,
     /// Whether another call's list has lacked this call's node.
     may_be_deleted: bool,
+    /// The path of the writer's node for which this reader has last waited.
+    writer: Option<String>,
     /// Whether the call has timed out, and waits only for a reason to give up.
     awaits_blocker: bool,
     /// Wakes the call when something changes that it waits for.
@@ -153,7 +155,7 @@ impl Ticket {
         let FirstLists { sent, arrived, len } = line.first_lists;
         let has_list = match self.mode {
             Mode::Exclusive => line.calls == 0,
-            Mode::Shared if line.exclusive_calls > 0 || line.writer.is_some() => false,
+            Mode::Shared if line.exclusive_calls > 0 || line.is_reader_blocked => false,
             Mode::Shared => (sent - arrived) * len.max(sent - arrived) < NAMES_IN_FLIGHT_MAX,
         };
 
@@ -185,8 +187,13 @@ impl Ticket {
     pub(super) fn join(&mut self, node: &QueueNode) {
         let age = (node.token(), node.path().into());
         self.with_line(|line| {
-            let call =
-                Call { mode: self.mode, may_be_deleted: false, awaits_blocker: false, waker: None };
+            let call = Call {
+                mode: self.mode,
+                may_be_deleted: false,
+                writer: None,
+                awaits_blocker: false,
+                waker: None,
+            };
             line.waiting.insert(age.clone(), call);
             // The call's own list is newer than what an earlier call has left.
             if !self.reading.view.is_empty() && line.is_oldest(&age) {
@@ -256,7 +263,7 @@ impl Ticket {
     /// Returns what the line knows of a node that this call has to wait for.
     pub(super) fn blocker(&self) -> Option<Blocker> {
         let Stage::Waiting(age) = &self.stage else { return None };
-        self.with_line(|line| line.blocker(age, self.mode))
+        self.with_line(|line| line.blockers(age, self.mode).next())
     }
 
     /// Waits until the line knows of a blocker, other than one that is `gone`.
@@ -267,25 +274,23 @@ impl Ticket {
                 let call = line.call(age);
                 call.awaits_blocker = true;
                 call.waker = Some(cx.waker().clone());
-                let blocker = line.blocker(age, self.mode).filter(|blocker| Some(blocker) != gone);
+                let blocker = line.blockers(age, self.mode).find(|blocker| Some(blocker) != gone);
                 blocker.map_or(Poll::Pending, Poll::Ready)
             })
         })
         .await
     }
 
-    /// Records the node that this call waits for, if it is the oldest one.
+    /// Records the node that this call waits for.
     pub(super) fn set_blocker(&self, path: &str) {
         let Stage::Waiting(age) = &self.stage else { return };
         let mut lines = self.lines.lock();
         let line = line_of(&mut lines, &self.key);
-        if !line.is_oldest(age) {
-            return;
+        if self.mode == Mode::Shared {
+            line.is_reader_blocked = true;
+            line.call(age).writer = Some(path.to_owned());
         }
 
-        if self.mode == Mode::Shared {
-            line.writer = Some((age.0, path.to_owned()));
-        }
         // Only a reader can lack a blocker in its line.
         if line.calls > line.exclusive_calls {
             let calls = line.waiting.values_mut().filter(|call| call.awaits_blocker);
@@ -300,7 +305,7 @@ impl Ticket {
         if let Stage::Waiting(_) = self.stage
             && self.mode == Mode::Shared
         {
-            self.with_line(|line| line.writer = None);
+            self.with_line(|line| line.is_reader_blocked = false);
         }
     }
 
@@ -382,13 +387,13 @@ impl Line {
         self.waiting.keys().next() == Some(age)
     }
 
-    fn blocker(&self, age: &Age, mode: Mode) -> Option<Blocker> {
-        let mut older = self.waiting.range(..age);
-        if let Some(((_, path), _)) = older.rfind(|(_, call)| call.mode.excludes(mode)) {
-            return Some(Blocker::Call(path.to_string()));
-        }
-        let (reader, writer) = self.writer.as_ref()?;
-        (*reader < age.0).then(|| Blocker::Writer(writer.clone()))
+    /// Returns what blocks a call of this age and mode, as far as the older calls show it. Their own
+    /// nodes come first, and the nearest of them.
+    fn blockers(&self, age: &Age, mode: Mode) -> impl Iterator<Item = Blocker> {
+        let older = self.waiting.range(..age);
+        let excluding = older.clone().rev().filter(move |(_, call)| call.mode.excludes(mode));
+        let calls = excluding.map(|((_, path), _)| Blocker::Call(path.to_string()));
+        calls.chain(older.filter_map(|(_, call)| call.writer.clone()).map(Blocker::Writer))
     }
 
     fn call(&mut self, age: &Age) -> &mut Call {

@@ -1,6 +1,7 @@
 //! The wait of one queue node: first in its session's line, and then for the nodes ahead of it.
 
 use std::future::pending;
+use std::ops::ControlFlow::{Break, Continue};
 use std::pin::pin;
 use std::slice;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use znode::{Client, Error, ErrorKind, OneshotWatcher};
 use super::acquire::{LockQueue, Turn};
 use super::give_up::{GiveUpPolicy, QueueLimits, Step};
 use super::line::{Blocker, Ticket};
-use super::look::{Looker, OwnNode, Reading};
+use super::look::{Looker, OwnNode};
 use super::place::{Place, PlaceListener};
 use super::view::{Standing, View};
 use super::wait::Wait;
@@ -46,13 +47,6 @@ struct Waiter<'a> {
     /// A watch that has not fired yet, with its path.
     watch: Option<(String, OneshotWatcher)>,
     slow_warning: SlowAcquireWarning,
-}
-
-/// How the wait in a line ends.
-enum Exit {
-    /// The call reads the queue, and may continue what another call has read.
-    Reads(Option<Reading>),
-    GivesUp,
 }
 
 impl LockQueue {
@@ -326,18 +320,18 @@ impl Waiter<'_> {
             sleep_until(runtime, deadline).await;
             if !is_timeout {
                 // Only a look shows whether the call's position has changed.
-                return Ok(Exit::Reads(None));
+                return Ok(Continue(None));
             }
-            until_blocked(client, ticket).await.map(|()| Exit::GivesUp)
+            until_blocked(client, ticket).await.map(|()| Break(()))
         };
         let exit = async {
             tokio::select! {
                 biased;
-                reading = ticket.until_reading() => Ok(Exit::Reads(reading)),
+                reading = ticket.until_reading() => Ok(Continue(reading)),
                 exit = limit => exit,
                 // The stream ends with the session. If the runtime has ended, too, no task reads
                 // for an older call that is not polled.
-                () = async { client.states().for_each(|_| async {}).await } => Ok(Exit::Reads(None)),
+                () = async { client.states().for_each(|_| async {}).await } => Ok(Continue(None)),
             }
         };
         let find_blocker = || match ticket.blocker() {
@@ -346,7 +340,7 @@ impl Waiter<'_> {
         };
         let exit = self.slow_warning.during(client, path, find_blocker, pin!(exit)).await;
 
-        let Exit::Reads(reading) = exit.map_err(|error| self.queue.client_error(error))? else {
+        let Continue(reading) = exit.map_err(|error| self.queue.client_error(error))? else {
             return Ok(false);
         };
         if let Some(reading) = reading {

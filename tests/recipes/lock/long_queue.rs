@@ -206,6 +206,27 @@ async fn readers_that_are_not_polled_block_no_later_reader() {
     drop(soon(async { tokio::try_join!(waiting, creating) }).await.unwrap());
 }
 
+/// The older reader joins its line only after the younger one has begun to wait.
+#[tokio::test]
+async fn reader_gives_up_behind_a_blocked_reader_after_an_older_one_has_got_the_lock() {
+    let fixture = Fixture::start().await;
+    let first_writer = write(&fixture, LockOptions::new()).await;
+    let (client, wire) = fixture.connect_wired().await;
+    let lock = ReadWriteLock::new(&client, LOCK);
+    let mut older = lock.read().boxed();
+    assert!(is_pending(&mut older));
+    children_are(&client, 2).await;
+
+    let _second_writer = spawn(ReadWriteLock::new(&fixture.connect().await, LOCK).write());
+    children_are(&client, 3).await;
+    let _younger = spawn(lock.read());
+    wire.until(OpCode::GetData, 1).await;
+
+    soon(first_writer.release()).await.unwrap();
+    let _held = soon(older).await.unwrap();
+    assert_eq!(soon(lock.try_read()).await.unwrap_err().kind(), LockErrorKind::WouldBlock);
+}
+
 /// While the crowd waits for the mutex, the client ahead of it takes the only permit. A count from
 /// before that would find the permit free.
 #[tokio::test]
