@@ -1,5 +1,7 @@
 //! Values of your own types, stored as JSON. Requires the `serde` feature.
 
+mod unknown_keys;
+
 use std::fmt;
 use std::marker::PhantomData;
 use std::pin::Pin;
@@ -10,6 +12,7 @@ use futures::{Stream, StreamExt};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use self::unknown_keys::keep_unknown_keys;
 use super::watch_data::{NodeValue, Watched};
 use crate::client::Client;
 use crate::client::reply::Reply;
@@ -110,20 +113,32 @@ impl<T: Serialize + DeserializeOwned> Typed<T> {
     /// Reads the value of a node, lets `change` modify it, and writes it, as [`Client::update`]
     /// does. If another client has written first, reads the value again and calls `change` again.
     ///
-    /// The write erases fields that `T` does not have, such as those of a newer version of the
-    /// application. To keep them, collect them in a map with `#[serde(flatten)]`.
+    /// Keys that `T` does not have stay in the node, such as the fields of a newer version of the
+    /// application. They belong to the object at their place in the JSON, and go only with that
+    /// object. If their place is no longer certain, the update is refused. That is so if `change`
+    ///
+    /// - changes their array other than by appending;
+    /// - puts their object at another place, or removes it and adds another one;
+    /// - changes their enum to a variant with other fields.
+    ///
+    /// An object that `change` overwrites, even by a variant with the same fields, looks like a
+    /// changed one, and keeps these keys.
     ///
     /// # Errors
-    /// As [`Client::update`]; `InvalidData` if the data is not a `T` in JSON, or the new value
-    /// cannot be written as JSON. Nothing is written in this case.
+    /// As [`Client::update`]; `InvalidData` if the data is not a `T` in JSON, if the new value
+    /// cannot be written as JSON, or if unknown keys cannot be kept. Nothing is written then.
     ///
     /// # Cancel safety
     /// As [`Client::update`].
     pub async fn update(&self, path: &str, mut change: impl FnMut(&mut T)) -> Result<Stat, Error> {
         let change_json = |data: &Bytes| {
             let mut value = decode("update", path, data)?;
+            let before = encode("update", path, &value)?;
             change(&mut value);
-            encode("update", path, &value)
+            let after = encode("update", path, &value)?;
+
+            let kept = keep_unknown_keys::<T>(data, &before, after);
+            kept.map_err(|error| Error::invalid_data("update", error).with_path(Some(path)))
         };
         self.client.try_update(path, change_json).await
     }

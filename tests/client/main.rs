@@ -102,6 +102,7 @@ mod sweeper;
 mod tapped;
 mod transact;
 mod tree;
+mod unknown_keys;
 mod unproven;
 mod unusual_replies;
 mod unwatch;

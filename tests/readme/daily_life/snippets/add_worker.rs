@@ -4,8 +4,6 @@ use znode::{CreateMode, ErrorKind};
 #[serde(default)] // for fields that an older version has not written
 struct Limits {
     workers: u32,
-    #[serde(flatten)] // or else `update` erases the fields of a newer version
-    unknown: serde_json::Map<String, serde_json::Value>,
 }
 
 async fn add_worker(client: &znode::Client) -> Result<(), znode::Error> {

@@ -1,0 +1,153 @@
+//! A typed update keeps the keys that its type does not know, or is refused.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use znode::{CreateMode, ErrorKind};
+
+use crate::fixture::{Fixture, soon};
+
+#[derive(Serialize, Deserialize, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Count {
+    #[serde(alias = "old")]
+    n: u128,
+}
+
+#[derive(Serialize, Deserialize, Default)]
+#[serde(default)]
+struct Account {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    note: Option<String>,
+    #[serde(alias = "visits")]
+    logins: Count,
+}
+
+/// Returns the text of a node after an update, or `None` if that was refused.
+async fn updated<T: Serialize + DeserializeOwned>(
+    stored: &str,
+    change: impl FnMut(&mut T),
+) -> Option<String> {
+    let fixture = Fixture::start().await;
+    let client = fixture.connect().await;
+    soon(client.create("/a", stored, CreateMode::Persistent)).await.unwrap();
+    let result = soon(client.typed::<T>().update("/a", change)).await;
+
+    let (data, _) = soon(client.get_data("/a")).await.unwrap();
+    if let Err(error) = result {
+        assert_eq!((error.kind(), &data[..]), (ErrorKind::InvalidData, stored.as_bytes()));
+        assert!(error.to_string().contains("set_data"), "{error}");
+        return None;
+    }
+    Some(String::from_utf8(data.to_vec()).unwrap())
+}
+
+#[tokio::test]
+async fn unknown_keys_stay_exactly_and_known_ones_are_written_once() {
+    let log_in = |account: &mut Account| account.logins.n += 1;
+    for (stored, expected) in [
+        (r#"{"logins":{"n":1},"new":[1, 2]}"#, Some(r#"{"logins":{"n":2},"new":[1, 2]}"#)),
+        (r#" { "logins": {"new": null, "n": 1} } "#, Some(r#"{"logins":{"n":2,"new":null}}"#)),
+        (
+            r#"{"\"":0.10000000000000000001}"#,
+            Some(r#"{"logins":{"n":1},"\"":0.10000000000000000001}"#),
+        ),
+        (r#"{"note":null,"visits":{"old":1},"new":0}"#, Some(r#"{"logins":{"n":2},"new":0}"#)),
+        (
+            r#"{"logins":{"n":18446744073709551616},"x":1}"#,
+            Some(r#"{"logins":{"n":18446744073709551617},"x":1}"#),
+        ),
+        (r#"{"visits":{"n":1,"new":0}}"#, None),
+    ] {
+        assert_eq!(updated(stored, log_in).await.as_deref(), expected, "{stored}");
+    }
+
+    let cleared = updated(r#"{"note":"a","new":0}"#, |it: &mut Account| it.note = None).await;
+    assert_eq!(cleared.unwrap(), r#"{"logins":{"n":0},"new":0}"#);
+}
+
+#[tokio::test]
+async fn unknown_keys_in_an_array_stay_only_if_their_elements_do() {
+    const STORED: &str = r#"[{"n":2,"new":0},{"n":1}]"#;
+    let appended = updated(STORED, |all: &mut Vec<Count>| all.push(Count::default())).await;
+    assert_eq!(appended.unwrap(), r#"[{"n":2,"new":0},{"n":1},{"n":0}]"#);
+    assert_eq!(updated(STORED, |_: &mut BTreeSet<Count>| {}).await.unwrap(), STORED);
+    assert_eq!(updated(STORED, Vec::<Count>::clear).await.unwrap(), "[]");
+    assert_eq!(updated(STORED, |all: &mut Vec<Count>| all.reverse()).await, None);
+}
+
+#[tokio::test]
+async fn unknown_keys_go_with_a_removed_entry_and_refuse_a_moved_one() {
+    type Counts = BTreeMap<String, Count>;
+    const STORED: &str = r#"{"a":{"n":1,"new":0},"b":{"n":2,"new":3}}"#;
+    let removed = updated(STORED, |all: &mut Counts| all.retain(|key, _| key == "b")).await;
+    assert_eq!(removed.unwrap(), r#"{"b":{"n":2,"new":3}}"#);
+
+    let moved = updated(STORED, |all: &mut Counts| {
+        let count = all.remove("a").unwrap();
+        all.insert("c".to_owned(), count);
+    });
+    assert_eq!(moved.await, None);
+}
+
+#[tokio::test]
+async fn unknown_keys_of_a_tagged_enum_stay_with_their_variant() {
+    #[derive(Serialize, Deserialize)]
+    #[serde(tag = "type")]
+    enum Job {
+        Waiting { tries: u32 },
+        Done { result: u32 },
+        Off,
+    }
+
+    const STORED: &str = r#"{"type":"Waiting","tries":1,"new":0}"#;
+    let retried = updated(STORED, |job| *job = Job::Waiting { tries: 2 }).await;
+    assert_eq!(retried.unwrap(), r#"{"type":"Waiting","tries":2,"new":0}"#);
+    assert_eq!(updated(STORED, |job| *job = Job::Done { result: 7 }).await, None);
+    assert_eq!(updated(STORED, |job| *job = Job::Off).await, None);
+}
+
+#[tokio::test]
+async fn object_with_unknown_keys_is_not_moved() {
+    type Pair = BTreeMap<u8, Option<Count>>;
+    let swap = |pair: &mut Pair| {
+        let (first, second) = (pair.remove(&1).unwrap(), pair.remove(&2).unwrap());
+        pair.extend([(1, second), (2, first)]);
+    };
+    for stored in [r#"{"1":{"n":1,"new":0},"2":{"n":2}}"#, r#"{"1":{"n":1,"new":0},"2":null}"#] {
+        assert_eq!(updated(stored, swap).await, None, "{stored}");
+    }
+
+    let finish = |lists: &mut BTreeMap<u8, Vec<Count>>| {
+        let count = lists.get_mut(&1).unwrap().pop().unwrap();
+        lists.insert(2, vec![Count { n: count.n + 1 }]);
+    };
+    assert_eq!(updated(r#"{"1":[{"n":1,"new":0}]}"#, finish).await, None);
+}
+
+#[tokio::test]
+async fn optional_fields_and_renamed_maps_refuse_no_update() {
+    #[derive(Serialize, Deserialize)]
+    struct Job {
+        #[serde(alias = "old")]
+        sizes: BTreeMap<u32, u32>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        owner: Option<u32>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        result: Option<u32>,
+    }
+
+    let sizes = (0..300).map(|key| format!(r#""{key}":0"#)).collect::<Vec<_>>().join(",");
+    let stored = format!(r#"{{"old":{{{sizes}}},"owner":1,"new":0}}"#);
+    let done = updated(&stored, |job: &mut Job| job.result = job.owner.take()).await;
+    assert_eq!(done.unwrap(), format!(r#"{{"sizes":{{{sizes}}},"result":1,"new":0}}"#));
+}
+
+#[tokio::test]
+async fn only_many_different_unknown_keys_refuse_an_update() {
+    let entries = (0..1000).map(|key| format!(r#""{key}":{{"n":1,"new":0}}"#));
+    let stored = format!("{{{}}}", entries.collect::<Vec<_>>().join(","));
+    let kept = updated(&stored, |_: &mut BTreeMap<u32, Count>| {}).await;
+    assert_eq!(kept.as_ref(), Some(&stored));
+    assert_eq!(updated(&stored, |_: &mut Account| {}).await, None);
+}
