@@ -3,12 +3,13 @@
 //! The streams use one-shot watches, which need the fewest requests. The read that fetches a change
 //! also sets the watch for the next one, and the server sends one notification, however often a
 //! node is written in between. After a reconnect the server compares versions and reports only
-//! nodes that have changed: a thousand unchanged values are restored without a read. A persistent
-//! watch would be notified of every write, and could not know after a reconnect which events it had
-//! missed (ZOOKEEPER-4698), so that all clients would read all nodes again at the same time.
+//! nodes that have changed. A persistent watch would be notified of every write.
+//!
+//! A server withholds the event of a node that the session may not read, and does not report that
+//! change after a reconnect either. So a stream then compares the node's metadata, without its data.
 
 use std::fmt;
-use std::future::Future;
+use std::future::{Future, ready};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -111,9 +112,8 @@ impl Client {
     ///
     /// The stream continues after lost connections, and then reads the node again only if it has
     /// changed. Servers send no events about a node to a session that has no permission to read the
-    /// node. So if the session loses this permission and the node then changes, the stream misses
-    /// the change. After that, it yields nothing until the client reconnects, even if the session
-    /// gets the permission back.
+    /// node. So if the session loses this permission and the node then changes, the stream yields
+    /// that change only after the next reconnect, even if the session gets the permission back.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
@@ -142,7 +142,7 @@ impl Client {
             path,
             Client::get_data_watched,
             |(data, stat, watcher)| ((data, stat), watcher),
-            |(_, stat)| stat.mzxid,
+            |stat| stat.mzxid,
         );
 
         let compression = self.compression;
@@ -186,7 +186,7 @@ impl Client {
                 ((names, stat), watcher)
             },
             // ClickHouse Keeper does not advance `pzxid` when a child is deleted.
-            |(names, stat)| (stat.pzxid, names.len()),
+            |stat| (stat.pzxid, stat.num_children),
         )
     }
 }
@@ -197,16 +197,18 @@ impl<T: Send + 'static> Watched<T> {
     ) -> Self {
         Self(Box::pin(values))
     }
+}
 
+impl<T: Send + 'static> Watched<(T, Stat)> {
     /// Returns a stream that reads a value and sets a watch, and reads the value again after each
     /// change. `split` separates the value from its watcher. The stream yields a value only if its
     /// `revision` differs from that of the previous one.
-    fn read<A: Send + 'static, C: PartialEq + Send + 'static>(
+    fn read<A: Send + 'static, C: PartialEq + Send + Sync + 'static>(
         client: &Client,
         path: &str,
         read: fn(&Client, &str) -> Reply<A>,
-        split: fn(A) -> (T, OneshotWatcher),
-        revision: fn(&T) -> C,
+        split: fn(A) -> ((T, Stat), OneshotWatcher),
+        revision: fn(&Stat) -> C,
     ) -> Self {
         // The stream has no timeout, because the handle's timeout is for single requests.
         let client = client.without_deadline();
@@ -216,17 +218,20 @@ impl<T: Send + 'static> Watched<T> {
             // `None` before the first value, and `Some(None)` while the node is missing.
             let mut last_revision = None;
             // Kept until the next read is queued, so that its watch is not removed in between.
-            let mut exists_watcher: Option<OneshotWatcher> = None;
+            let mut previous_watcher: Option<OneshotWatcher> = None;
             let mut races = None;
+            // The first state is the current one.
+            let mut connections =
+                client.states().skip(1).filter(|change| ready(change.state.is_connected()));
 
             loop {
                 let result = client.retry_idempotent(|| read(&client, &path)).await;
-                drop(exists_watcher.take());
+                drop(previous_watcher.take());
 
-                let watcher = match result.map(split) {
+                let mut watcher = match result.map(split) {
                     Ok((value, watcher)) => {
                         races = None;
-                        let new_revision = Some(Some(revision(&value)));
+                        let new_revision = Some(Some(revision(&value.1)));
                         if last_revision != new_revision {
                             last_revision = new_revision;
                             yield Some(value);
@@ -240,7 +245,7 @@ impl<T: Send + 'static> Watched<T> {
 
                         // The node was created between the two requests, so read it again.
                         if stat.is_some() {
-                            exists_watcher = Some(watcher);
+                            previous_watcher = Some(watcher);
                             let retries = races.get_or_insert_with(|| {
                                 transient_policy().at_once(1).retries()
                             });
@@ -257,7 +262,23 @@ impl<T: Send + 'static> Watched<T> {
                     Err(error) => Err(error)?,
                 };
 
-                watcher.await?;
+                loop {
+                    let event = tokio::select! {
+                        biased;
+                        event = &mut watcher => Some(event),
+                        Some(_) = connections.next() => None,
+                    };
+                    if let Some(event) = event {
+                        event?;
+                        break;
+                    }
+
+                    let stat = client.retry_idempotent(|| client.exists(&path)).await?;
+                    if last_revision != Some(stat.as_ref().map(revision)) {
+                        previous_watcher = Some(watcher);
+                        break;
+                    }
+                }
             }
         }))
     }

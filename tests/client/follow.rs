@@ -4,7 +4,7 @@
 use futures::FutureExt;
 use futures::future::join_all;
 use znode::proto::OpCode;
-use znode::{Client, CreateMode, ErrorKind, NodeValue, Stat, Version, Watched, Zxid};
+use znode::{Acl, Client, CreateMode, ErrorKind, NodeValue, Stat, Version, Watched, Zxid};
 use znode_tests::support::spawn;
 
 use crate::drop_everywhere::drop_at_every_await;
@@ -119,6 +119,31 @@ async fn a_stream_does_not_read_unchanged_nodes_after_a_reconnect() {
     assert_eq!(next_data(&mut data).await.unwrap().0, b"1");
     assert_eq!(next_data(&mut missing).await.unwrap().0, b"2");
     assert_eq!(next(&mut children).await.unwrap().0, ["a", "b"]);
+}
+
+#[tokio::test]
+async fn a_stream_yields_a_withheld_change_after_a_reconnect() {
+    let fixture = Fixture::start().await;
+    let (client, wire) = fixture.connect_wired().await;
+    soon(client.create("/a", "0", PERSISTENT)).await.unwrap();
+    let (mut data, mut children) = (client.watch_data("/a"), client.watch_children("/a"));
+    next(&mut data).await.unwrap();
+    next(&mut children).await.unwrap();
+
+    let operator = fixture.connect().await.with_default_acl(vec![Acl::open()]);
+    soon(operator.add_auth("digest", "operator:secret")).await.unwrap();
+    soon(operator.set_acl("/a", &[Acl::creator_all()], Version::ANY)).await.unwrap();
+    soon(operator.set_data("/a", "1", Version::ANY)).await.unwrap();
+    soon(operator.create("/a/b", "", PERSISTENT)).await.unwrap();
+    soon(operator.set_acl("/a", &[Acl::open()], Version::ANY)).await.unwrap();
+
+    // The session sees a later transaction, so the next server reports no change.
+    soon(client.create("/later", "", PERSISTENT)).await.unwrap();
+    reconnect(&client, &wire).await;
+    assert_eq!(next_data(&mut data).await.unwrap().0, b"1");
+    assert_eq!(next(&mut children).await.unwrap().0, ["b"]);
+    soon(client.set_data("/a", "2", Version::ANY)).await.unwrap();
+    assert_eq!(next_data(&mut data).await.unwrap().0, b"2");
 }
 
 /// The stream yields a sorted list of names after children were created or deleted.
