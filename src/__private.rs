@@ -10,8 +10,11 @@ pub use crate::connect::options::service::contender_name;
 pub use crate::error::whole_call::{may_have_changed, set_earlier_effect, with_caller_index};
 pub use crate::error::{is_parent_missing, lacks_acl, refusals, with_advice};
 pub use crate::framework::after_sync::{find_own, find_own_sequential, read_after_sync};
-pub use crate::framework::anchors::{ANCHOR, KeptBy, allow_data, create_parent};
+pub use crate::framework::anchors::{
+    ANCHOR, Denials, KeptBy, allow_data, create_parent, is_anchor, refuse_anchor,
+};
 pub use crate::framework::containers::with_container_mode;
+pub use crate::framework::create_or_set::set_existing;
 pub use crate::framework::late::SendMark;
 pub use crate::framework::parents::ensure_parent;
 pub use crate::framework::resends::Resends;

@@ -46,7 +46,7 @@ Exit codes:
 /// What errors of the client and the recipes advise their callers to do in Rust, and what users of
 /// the command can do instead.
 const ADVICE: [(&str, &str); 17] = [
-    ("with create_or_set or update", "with `znode set --create`"),
+    ("first call ensure_path with Parents::Persistent", "write it with `znode set --create`"),
     ("ConnectOptions::default_acl or the setting", "the setting"),
     ("Acl::creator_all() (auth::cdrwa)", "auth::cdrwa"),
     ("vec![Acl::creator_all()] (auth::cdrwa)", "auth::cdrwa"),

@@ -8,7 +8,7 @@ use std::fmt;
 use znode::__private::{
     check_path_limits, chosen_acl, read_after_sync, with_advice, without_chroot,
 };
-use znode::{Acl, Client, Error, ErrorKind, Outcome, path};
+use znode::{Acl, Client, Error, ErrorKind, Outcome, Perms, path};
 
 use crate::failure::{Failure, exit_code};
 use crate::subtree::access;
@@ -19,6 +19,8 @@ use crate::transfer::quotas::stored_chroot;
 pub(crate) enum InheritanceError {
     /// This client may not read the complete ACL of this node.
     Hidden(String),
+    /// Nobody could change the inherited ACL of this new node, or delete its children.
+    Permanent(String),
     Client(Error),
 }
 
@@ -74,6 +76,24 @@ pub(crate) async fn inherited_acl(
     }
 }
 
+/// Returns the ACL for a node that the user creates at `path`.
+///
+/// # Errors
+/// As [`inherited_acl`]. Also returns an error if only a superuser could repair a node with that ACL.
+pub(crate) async fn acl_for_create(
+    client: &Client,
+    path: &str,
+) -> Result<Vec<Acl>, InheritanceError> {
+    let acl = inherited_acl(client, parent_of_new(path)).await?;
+    let can_repair = |entry: &Acl| entry.perms().intersects(Perms::ADMIN | Perms::DELETE);
+    let can_create = |entry: &Acl| entry.perms().intersects(Perms::CREATE);
+    // Without CREATE, the server's refusal names the cause.
+    if chosen_acl(client).is_none() && acl.iter().any(can_create) && !acl.iter().any(can_repair) {
+        return Err(InheritanceError::Permanent(path.to_owned()));
+    }
+    Ok(acl)
+}
+
 /// Returns a client that gives the nodes of a new quota of `path` their inherited ACL. Servers
 /// store quotas in a tree of their own.
 ///
@@ -121,7 +141,14 @@ impl fmt::Display for InheritanceError {
                 f,
                 "a new node gets the ACL of {path:?}, but you may not read all of that ACL; use \
                  credentials with the a(dmin) permission, or choose an ACL with the setting \
-                 default_acl, as in ZNODE_DEFAULT_ACL=auth::cdrwa"
+                 default_acl; it must name each identity that uses the node, as in \
+                 ZNODE_DEFAULT_ACL=auth::cdrwa,digest:SERVICE:HASH:cdrwa"
+            ),
+            Self::Permanent(path) => write!(
+                f,
+                "{path:?} would get the ACL of its parent, with which nobody could change that ACL \
+                 or delete a child; choose an ACL, such as world:anyone:cdrwa, with the setting \
+                 default_acl"
             ),
             Self::Client(error) => error.fmt(f),
         }
@@ -131,8 +158,8 @@ impl fmt::Display for InheritanceError {
 impl From<InheritanceError> for Failure {
     fn from(error: InheritanceError) -> Self {
         match error {
-            InheritanceError::Hidden(_) => Self::new(exit_code::DENIED, error.to_string()),
             InheritanceError::Client(error) => error.into(),
+            _ => Self::new(exit_code::DENIED, error.to_string()),
         }
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use znode::__private::acl::{lacks_hash, split_entry};
 use znode::__private::config_values::parse_duration;
 use znode::__private::limited_file::read_at_most;
+use znode::__private::unmarked_acl;
 use znode::{Acl, Perms};
 
 /// What is wrong with a `digest` entry that has no hash.
@@ -37,13 +38,28 @@ pub(crate) fn typed_acl_entry(text: &str) -> Result<Acl, String> {
         NEEDS_HASH
     } else if entry.id().is_empty() && entry.scheme() != "auth" {
         "the id is empty; expected scheme:id:permissions, such as sasl:ann:cdrwa"
-    } else if entry.perms() == Perms::NONE && entry.scheme() != "world" {
-        // `world:anyone:` is the usual way to leave a node to the super user.
-        "the permissions are empty; expected some of c, d, r, w and a"
     } else {
         return Ok(entry);
     };
     Err(problem.to_owned())
+}
+
+/// Checks the entries of an ACL that the user has typed.
+///
+/// # Errors
+/// Returns an error if an entry has no permissions, which could lock everybody out. The marks of a
+/// container are allowed.
+pub(crate) fn check_typed_acl(entries: &[Acl]) -> Result<(), String> {
+    let acl = unmarked_acl(entries);
+    // `world:anyone:` is the usual way to leave a node to the super user.
+    match acl.iter().find(|entry| entry.perms() == Perms::NONE && entry.scheme() != "world") {
+        Some(entry) => Err(format!(
+            "the permissions are empty in an entry of the scheme {:?}; expected some of c, d, r, w \
+             and a",
+            entry.scheme()
+        )),
+        None => Ok(()),
+    }
 }
 
 /// Parses an entry of an ACL in the format of zkCli: `scheme:id:permissions`. The

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -92,6 +93,8 @@ pub(crate) struct Call {
     /// The compression of the data in the reply.
     pub(crate) compression: Compression,
     pub(crate) purpose: Purpose,
+    /// The client's `creates_open_nodes`, if a success of this operation decides that.
+    pub(crate) creates_open_nodes: Option<Arc<OnceLock<bool>>>,
 }
 
 impl Call {
@@ -106,6 +109,22 @@ impl Call {
             span: OperationSpan::begin(client.shared(), op, path),
             compression: client.compression,
             purpose: client.shared().purpose,
+            creates_open_nodes: None,
+        }
+    }
+
+    /// Marks the operation as one that creates a node with the default ACL of `client`.
+    pub(crate) fn use_default_acl(&mut self, client: &Client) {
+        let decision = &client.shared().creates_open_nodes;
+        if decision.get().is_none() && client.default_acl.chosen().is_none() {
+            self.creates_open_nodes = Some(Arc::clone(decision));
+        }
+    }
+
+    /// Records that the operation has created its nodes.
+    pub(crate) fn record_creation(&self) {
+        if let Some(decision) = &self.creates_open_nodes {
+            decision.get_or_init(|| true);
         }
     }
 

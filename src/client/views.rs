@@ -64,7 +64,7 @@ impl Client {
     #[must_use]
     #[doc(alias = "ACLProvider")]
     pub fn with_default_acl(&self, acl: Vec<Acl>) -> Self {
-        Self { default_acl: DefaultAcl::Chosen(acl.into()), ..self.clone() }
+        Self { default_acl: DefaultAcl::new(acl), ..self.clone() }
     }
 
     /// Returns a client that uses the same session, and waits at most `timeout` for the reply to

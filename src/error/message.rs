@@ -166,8 +166,8 @@ impl Error {
             // The reply does not show whether the node is such a container.
             Action::SetData if self.op != "set_acl" => {
                 "permission denied by the ACL of this node; if it is a container that a recipe has \
-                 created, which would vanish with its data, first write it with create_or_set or \
-                 update"
+                 created, which would vanish with its data, first call ensure_path with \
+                 Parents::Persistent"
             }
             _ => "permission denied by the ACL of this node",
         })

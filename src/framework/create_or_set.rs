@@ -1,6 +1,7 @@
 //! Writes data to a path, whether a node exists there or not.
 
-use super::anchors::{KeptBy, is_blank};
+use super::after_sync::read_after_sync;
+use super::anchors::{Denials, KeptBy, is_blank};
 use super::parents::Parents;
 use crate::client::Client;
 use crate::client::reply::Reply;
@@ -59,7 +60,8 @@ impl Client {
     /// If a recipe has created the node as a container, this method first [adds the child
     /// `znode-anchor`](crate::manual::recipes#data-at-or-above-a-recipe), so that the data stays. It
     /// adds none if `mode` is `Container`. The anchor needs the CREATE permission. The method fails
-    /// with `NoAuth` if everybody can read that container, unlike a node with the default ACL.
+    /// with `NoAuth` if the node is a parent that has never had data, and everybody can read it, unlike
+    /// a node with the default ACL.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
@@ -143,7 +145,7 @@ impl Client {
                 result => return result.map(Stored::Created),
             };
 
-            let set_error = match self.set_existing(path, data, mode, read).await {
+            let set_error = match self.set_existing(path, data, mode, Some(read)).await {
                 Err(error) if error.kind() == ErrorKind::NoNode => error,
                 result => return result.map(Stored::Set),
             };
@@ -162,48 +164,73 @@ impl Client {
     }
 
     /// Writes the data of an existing node, unless the data would not stay. `read` is the request
-    /// for the node's ACL, which is in flight.
+    /// for the node's ACL, if that is in flight.
     async fn set_existing(
         &self,
         path: &str,
         data: &[u8],
         mode: CreateMode,
-        read: Reply<(Vec<Acl>, Stat)>,
+        mut read: Option<Reply<(Vec<Acl>, Stat)>>,
     ) -> Result<Stat, Error> {
-        let mut in_flight = Some(read);
-        let read = || in_flight.take().unwrap_or_else(|| self.get_acl(path));
-        match self.retry_idempotent(read).await {
-            Ok((acl, stat)) => {
-                self.check_lifetime(path, &stat, mode)?;
-                self.check_secrecy(path, &acl, &stat)?;
-                let kept_by =
-                    if mode == CreateMode::Container { KeptBy::Caller } else { KeptBy::Anchor };
-                Box::pin(self.take_over(path, &acl, &stat, kept_by)).await?;
-            }
-            // The client may still have the permission to write. And if it has not sent the create,
-            // the read may be stale.
-            Err(error) if matches!(error.kind(), ErrorKind::NoAuth | ErrorKind::NoNode) => {}
-            Err(error) => return Err(error),
-        }
+        let kept_by = if mode == CreateMode::Container { KeptBy::Caller } else { KeptBy::Anchor };
+        let mut denials = Denials::default();
+        loop {
+            let seen = match self.read_acl(path, read.take()).await {
+                Ok((acl, stat)) => {
+                    self.check_lifetime(path, &stat, mode)?;
+                    self.check_secrecy(path, &acl, &stat)?;
+                    Box::pin(self.take_over(path, &acl, kept_by)).await?;
+                    Some(stat)
+                }
+                // The client may still have the permission to write.
+                Err(error) if error.kind() == ErrorKind::NoAuth => None,
+                Err(error) => return Err(error),
+            };
 
-        // The node may have been unreadable, or may have been replaced since the read.
-        let stat = self.set_data(path, data, Version::ANY).await?;
-        self.check_lifetime(path, &stat, mode).map_err(|error| error.unknown_if(true))?;
-        Ok(stat)
+            let error = match self.set_data(path, data, Version::ANY).await {
+                // The node may have been unreadable, or may have been replaced since the read.
+                Ok(stat) => {
+                    let checked = self.check_lifetime(path, &stat, mode);
+                    return checked.map(|()| stat).map_err(|error| error.unknown_if(true));
+                }
+                Err(error) => error,
+            };
+
+            let Some(seen) = seen else { return Err(error) };
+            if !denials.should_retry(self, path, &seen, kept_by, &error).await? {
+                return Err(error);
+            }
+        }
     }
 
-    /// Fails if the node exists only because a recipe has created it, and would show everybody the
+    /// Reads a node's ACL, unless that request is `in_flight`. If it finds no node, reads again after
+    /// a `sync`.
+    pub(super) async fn read_acl(
+        &self,
+        path: &str,
+        mut in_flight: Option<Reply<(Vec<Acl>, Stat)>>,
+    ) -> Result<(Vec<Acl>, Stat), Error> {
+        let read = || in_flight.take().unwrap_or_else(|| self.get_acl(path));
+        match self.retry_idempotent(read).await {
+            Err(error) if error.kind() == ErrorKind::NoNode => {
+                read_after_sync(self, path, || self.get_acl(path)).await
+            }
+            read => read,
+        }
+    }
+
+    /// Fails if the node may exist only as the parent of other nodes, and would show everybody the
     /// data that a new node would hide.
     pub(super) fn check_secrecy(&self, path: &str, acl: &[Acl], stat: &Stat) -> Result<(), Error> {
         let is_public = |acl: &[Acl]| of_world(acl).intersects(Perms::READ);
-        let is_container = is_marked_acl(acl) && is_blank(stat);
-        if !is_container || !is_public(acl) || is_public(self.default_acl.or_open()) {
+        let is_parent = is_blank(stat) && (is_marked_acl(acl) || stat.num_children > 0);
+        if !is_parent || !is_public(acl) || is_public(self.default_acl.or_open()) {
             return Ok(());
         }
 
-        let reason = "a recipe has created the node, and everybody can read it, unlike the nodes \
-                      of this client; create the node before the recipe runs, or store the data at \
-                      another path";
+        let reason = "the node exists as a parent without data, and everybody can read it, unlike the \
+                      nodes of this client; give it a private ACL, store the data at another path, \
+                      or use update if the data is public";
         Err(with_advice(Error::refused("set_data", ErrorKind::NoAuth), reason)
             .with_path(Some(path)))
     }
@@ -233,6 +260,17 @@ impl Client {
         let error = Error::rejected("create", ErrorCode::NodeExists).with_path(Some(path));
         Err(with_advice(error, reason))
     }
+}
+
+/// Does what [`Client::create_or_set`] does for a persistent node, but creates none.
+///
+/// # Errors
+/// As `create_or_set`; also `NoNode`.
+///
+/// # Cancel safety
+/// As `create_or_set`.
+pub async fn set_existing(client: &Client, path: &str, data: &[u8]) -> Result<Stat, Error> {
+    client.set_existing(path, data, CreateMode::Persistent, None).await
 }
 
 /// Returns whether a create has failed because the client lacks the permission, or a default ACL.

@@ -1,5 +1,6 @@
 //! Deletes a node with everything below it.
 
+use super::anchors::{ANCHOR, is_anchor, refuse_anchor};
 use super::resends::ATTEMPTS_MAX;
 use super::retry_idempotent::{is_transient, transient_policy};
 use crate::client::Client;
@@ -38,6 +39,21 @@ struct BatchLimit {
     connection_losses: usize,
 }
 
+/// A node of the tree. An anchor is part of its parent, so that no failure separates the two.
+#[derive(Clone)]
+struct Node {
+    path: String,
+    has_anchor: bool,
+}
+
+impl Node {
+    fn deletions(&self) -> impl Iterator<Item = Op> {
+        let anchor = self.has_anchor.then(|| path::join(&self.path, ANCHOR));
+        let paths = anchor.into_iter().chain([self.path.clone()]);
+        paths.map(|path| Op::delete(path, Version::ANY))
+    }
+}
+
 impl Client {
     /// Deletes a node with everything below it, whatever the versions of the nodes are.
     ///
@@ -47,7 +63,9 @@ impl Client {
     /// error. If other clients create nodes in the meantime, the client lists and deletes the tree
     /// again, up to 16 times in all. After a lost connection the client lists the remaining nodes
     /// and continues, so a node that another client recreates at that moment is deleted as well. If
-    /// a transaction was in flight, the later ones have half its size.
+    /// a transaction was in flight, the later ones have half its size. An
+    /// [anchor](crate::manual::recipes#data-at-or-above-a-recipe) is deleted only together with its
+    /// parent.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
@@ -59,7 +77,7 @@ impl Client {
     /// # Errors
     /// `NoNode` if the node did not exist when this method was called; `NotEmpty` if other clients
     /// keep creating children; `NoAuth`, with the path of the node that cannot be deleted or
-    /// listed; `BadArguments` for the root, before anything is sent; `ConnectionLoss` after 20
+    /// listed; `BadArguments` for the root or an anchor, before anything is sent; `ConnectionLoss` after 20
     /// lost connections without progress; the end of the session. If a part of the tree may have
     /// been deleted, the [`Outcome`] is `Unknown`.
     ///
@@ -76,6 +94,7 @@ impl Client {
             let error = Error::bad_arguments(NAME, message).with_path(Some(path));
             return yield_on_error(Err(error)).await;
         }
+        yield_on_error(refuse_anchor(NAME, path)).await?;
 
         let mut may_have_deleted = false;
         let deleted = self.delete_in_rounds(path, &mut may_have_deleted).await;
@@ -92,9 +111,9 @@ impl Client {
 
         loop {
             let result = match self.descendants(path).await {
-                Ok(paths) => {
+                Ok(nodes) => {
                     has_existed = true;
-                    self.delete_bottom_up(&paths, &mut limit, may_have_deleted).await
+                    self.delete_bottom_up(&nodes, &mut limit, may_have_deleted).await
                 }
                 Err(error) => Err(error),
             };
@@ -128,50 +147,55 @@ impl Client {
         }
     }
 
-    /// Returns the paths of a node and of everything below it, each before the paths below it.
-    /// Returns `NoNode` if the node does not exist.
-    async fn descendants(&self, path: &str) -> Result<Vec<String>, Error> {
+    /// Returns a node and everything below it, each node before those below it. Returns `NoNode` if
+    /// the node does not exist.
+    async fn descendants(&self, path: &str) -> Result<Vec<Node>, Error> {
         // Also the queue of a breadth-first search: the nodes from `next` on are not listed yet.
-        let mut paths = vec![path.to_owned()];
+        let mut nodes = vec![Node { path: path.to_owned(), has_anchor: false }];
         let mut next = 0;
 
-        while next < paths.len() {
-            let end = paths.len().min(next + LISTS_IN_FLIGHT_MAX);
-            let list = |path: &String| self.get_children(path);
-            let results = self.pipeline(&paths[next..end], LISTS_IN_FLIGHT_MAX, list).await;
+        while next < nodes.len() {
+            let end = nodes.len().min(next + LISTS_IN_FLIGHT_MAX);
+            let list = |node: &Node| self.get_children(&node.path);
+            let results = self.pipeline(&nodes[next..end], LISTS_IN_FLIGHT_MAX, list).await;
 
             for (index, result) in (next..end).zip(results) {
-                match result {
-                    Ok(names) => {
-                        let parent = paths[index].clone();
-                        paths.extend(names.iter().map(|name| path::join(&parent, name)));
-                    }
+                let names = match result {
+                    Ok(names) => names,
                     // Another client has deleted the descendant first.
-                    Err(error) if error.kind() == ErrorKind::NoNode && index > 0 => {}
+                    Err(error) if error.kind() == ErrorKind::NoNode && index > 0 => continue,
                     Err(error) => return Err(error),
-                }
+                };
+                let parent = nodes[index].path.clone();
+                nodes[index].has_anchor =
+                    !is_anchor(&parent) && names.iter().any(|name| name == ANCHOR);
+                let paths = names.iter().map(|name| path::join(&parent, name));
+                nodes.extend(paths.map(|path| Node { path, has_anchor: false }));
             }
             next = end;
         }
-        Ok(paths)
+
+        // Anchors were listed, too, because somebody may have given them children.
+        nodes.retain(|node| !is_attached(&node.path));
+        Ok(nodes)
     }
 
-    /// Deletes `paths` in batches, from the last to the first, so children before their parents.
+    /// Deletes `nodes` in batches, from the last to the first, so children before their parents.
     async fn delete_bottom_up(
         &self,
-        paths: &[String],
+        nodes: &[Node],
         limit: &mut BatchLimit,
         may_have_deleted: &mut bool,
     ) -> Result<(), Error> {
         let len_without_path = op_len(self, &Op::delete("", Version::ANY));
-        let mut remaining = paths;
+        let mut remaining = nodes;
 
         while !remaining.is_empty() {
             let bytes_max = self.batch_bytes_max(BATCH_BYTES_MAX);
             let len = batch_len(remaining, len_without_path, bytes_max).min(limit.nodes_max);
             let (before_batch, batch) = remaining.split_at(remaining.len() - len);
 
-            let ops = batch.iter().rev().map(|path| Op::delete(path, Version::ANY));
+            let ops = batch.iter().rev().flat_map(Node::deletions);
             match self.multi(ops).await {
                 Ok(_) => *may_have_deleted = true,
                 // Another client has changed one of the nodes, which fails the whole batch.
@@ -196,20 +220,24 @@ impl Client {
 
     /// Deletes the nodes of a batch one by one, after the transaction for the whole batch has
     /// failed because another client has changed a node.
-    async fn delete_each(
-        &self,
-        batch: &[String],
-        may_have_deleted: &mut bool,
-    ) -> Result<(), Error> {
+    async fn delete_each(&self, batch: &[Node], may_have_deleted: &mut bool) -> Result<(), Error> {
         let bottom_up: Vec<_> = batch.iter().rev().collect();
-        let delete = |path: &&String| self.delete(path, Version::ANY);
+        let delete = |node: &&Node| self.multi(node.deletions());
         let results = self.pipeline(&bottom_up, BATCH_NODES_MAX, delete).await;
         // The server also executes the requests behind one that it refuses.
         for result in &results {
             *may_have_deleted |= result.as_ref().err().is_none_or(may_have_changed);
         }
 
-        for result in results {
+        for (node, result) in bottom_up.into_iter().zip(results) {
+            let result = match result {
+                // Another tool may have deleted only the anchor.
+                Err(error) if error.kind() == ErrorKind::NoNode && node.has_anchor => {
+                    *may_have_deleted = true;
+                    self.delete(&node.path, Version::ANY).await
+                }
+                result => result.map(drop),
+            };
             if let Err(error) = result
                 && error.kind() != ErrorKind::NoNode
             {
@@ -220,13 +248,21 @@ impl Client {
     }
 }
 
-/// Returns how many paths, counted from the end of `paths`, fit into one transaction. The result is
+/// Returns whether a node is deleted with its parent. The anchor of an anchor is an ordinary child.
+fn is_attached(path: &str) -> bool {
+    is_anchor(path) && !path::parent(path).is_some_and(is_anchor)
+}
+
+/// Returns how many nodes, counted from the end of `nodes`, fit into one transaction. The result is
 /// at least 1, so that the deletion makes progress.
-fn batch_len(paths: &[String], len_without_path: usize, bytes_max: usize) -> usize {
+fn batch_len(nodes: &[Node], len_without_path: usize, bytes_max: usize) -> usize {
     let mut count = 0;
     let mut bytes = 0;
-    for path in paths.iter().rev().take(BATCH_NODES_MAX) {
+    for Node { path, has_anchor } in nodes.iter().rev().take(BATCH_NODES_MAX) {
         bytes += len_without_path + path.len();
+        if *has_anchor {
+            bytes += len_without_path + path.len() + "/".len() + ANCHOR.len();
+        }
         if bytes > bytes_max {
             break;
         }
@@ -241,12 +277,14 @@ mod tests {
 
     #[test]
     fn tree_is_deleted_in_transactions_of_limited_size() {
-        let short = vec!["/a".to_owned(); 3 * BATCH_NODES_MAX];
+        let short = vec![Node { path: "/a".to_owned(), has_anchor: false }; 3 * BATCH_NODES_MAX];
         assert_eq!(batch_len(&short, 0, BATCH_BYTES_MAX), BATCH_NODES_MAX);
         assert_eq!(batch_len(&short[..7], 0, BATCH_BYTES_MAX), 7);
-        let long = vec!["n".repeat(1000); 5];
+        let long = vec![Node { path: "n".repeat(1000), has_anchor: false }; 5];
         assert_eq!(batch_len(&long, 0, 3000), 3);
         assert_eq!(batch_len(&long, 20, 3000), 2);
         assert_eq!(batch_len(&long, 0, 500), 1);
+        let anchored = vec![Node { path: "n".repeat(1000), has_anchor: true }; 5];
+        assert_eq!(batch_len(&anchored, 0, 5000), 2);
     }
 }

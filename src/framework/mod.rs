@@ -38,7 +38,7 @@ mod typed;
 
 pub(crate) mod parents;
 
-mod create_or_set;
+pub(crate) mod create_or_set;
 
 mod delete_all;
 

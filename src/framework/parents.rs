@@ -54,7 +54,8 @@ pub enum Parents {
     ///
     /// The server would delete a container with its data, so these nodes [refuse
     /// `set_data`](crate::manual::recipes#data-at-or-above-a-recipe) until
-    /// [`Client::create_or_set`] or [`Client::update`] has written them.
+    /// [`Client::ensure_path`] has made them last, or a method such as [`Client::update`] has
+    /// written them.
     ///
     /// Since ZooKeeper 3.10, the server also deletes a container that never had a child, after five
     /// minutes. This concerns the last node of [`Client::ensure_path`].
@@ -133,8 +134,13 @@ impl Client {
         }
     }
 
-    /// Creates `path` and its missing ancestors. Existing nodes are not changed, so a container
-    /// stays one.
+    /// Creates `path` and its missing ancestors.
+    ///
+    /// With [`Parents::Persistent`], `path` stays and takes data, even if a recipe has created it as
+    /// a container: this method then [adds the child
+    /// `znode-anchor`](crate::manual::recipes#data-at-or-above-a-recipe). It leaves a container as
+    /// it is where [`create_or_set`](Self::create_or_set) would fail with `NoAuth`, such as at the
+    /// path of a group with members. Other existing nodes are not changed.
     ///
     /// This takes one round trip if all nodes exist, and two if nodes are missing and no other
     /// client creates or deletes them at the same time. The client needs no permission to read the
@@ -174,7 +180,8 @@ impl Client {
             if self.shared().requests_max == 1 {
                 (&mut synced).await;
             }
-            ensure_parent(self, path, parents).await?;
+            let ensured = self.ensure_node(path, parents).await;
+            ensured.map_err(|error| error.within("ensure_path"))?;
 
             (&mut synced).await;
             match Pin::new(&mut synced).take_output() {
@@ -188,8 +195,39 @@ impl Client {
         }
     }
 
-    /// Does what [`ensure_parent`] does, but each missing node gets the ACL that
-    /// `acl` returns for its path.
+    /// Creates `path` and its ancestors, or keeps an existing `path` that should be persistent.
+    async fn ensure_node(&self, path: &str, parents: Parents) -> Result<(), Error> {
+        let acl = |node: &str| self.acl_for_new_node("create", node).map(<[Acl]>::to_vec);
+        let mut races = race_policy(RACES_MAX).retries();
+        loop {
+            // The read is sent with the lookups, unless the client's limits leave no room for it.
+            let is_kept = parents == Parents::Persistent;
+            let read = (is_kept && self.pipeline_len(2) == 2).then(|| self.get_acl(path));
+            let is_created = self.ensure_path_with(path, parents, acl).await?;
+            if is_created || !is_kept {
+                return Ok(());
+            }
+
+            let kept = match self.read_acl(path, read).await {
+                Ok((acl, stat)) => Box::pin(self.keep(path, &acl, &stat)).await,
+                Err(error) => Err(error),
+            };
+            match kept {
+                // The servers have deleted the container before it had an anchor.
+                Err(error) if error.kind() == ErrorKind::NoNode => races.pause(self, error).await?,
+                // The node exists, and this client cannot take it over.
+                Err(error)
+                    if matches!(error.kind(), ErrorKind::NoAuth | ErrorKind::NotReadOnly) =>
+                {
+                    return Ok(());
+                }
+                kept => return kept,
+            }
+        }
+    }
+
+    /// Does what [`ensure_parent`] does, but each missing node gets the ACL that `acl` returns for
+    /// its path. Returns whether this call has created `path`.
     ///
     /// # Errors
     /// Those of `ensure_path`, and the first one of `acl`.
@@ -198,12 +236,12 @@ impl Client {
         path: &str,
         parents: Parents,
         acl: impl Fn(&str) -> Result<Vec<Acl>, Error> + Send + Sync,
-    ) -> Result<(), Error> {
+    ) -> Result<bool, Error> {
         yield_on_error(path::validate(path))
             .await
             .map_err(|invalid| Error::invalid_path("ensure_path", invalid))?;
         if let Err(oversized) = check_path_limits(path) {
-            return self.require_existing(path, oversized).await;
+            return self.require_existing(path, oversized).await.map(|()| false);
         }
 
         let mut backoff = RetryBackoff::new(0);
@@ -245,13 +283,13 @@ impl Client {
     }
 
     /// Tries once to create all missing nodes at `path` and above it, below the deepest ancestor
-    /// that exists.
+    /// that exists. Returns whether it has created `path`.
     async fn create_missing(
         &self,
         path: &str,
         mode: CreateMode,
         acl: &(impl Fn(&str) -> Result<Vec<Acl>, Error> + Send + Sync),
-    ) -> Result<(), Error> {
+    ) -> Result<bool, Error> {
         // This method never creates the chroot, so it can only check that the chroot exists.
         if path == "/" && !self.chroot().is_root() {
             return match self.exists("/").await {
@@ -261,7 +299,7 @@ impl Client {
                     Err(error.locate_missing(&self.chroot, false))
                 }
                 Err(error) if error.kind() != ErrorKind::NoAuth => Err(error),
-                _ => Ok(()),
+                _ => Ok(false),
             };
         }
 
@@ -299,20 +337,22 @@ impl Client {
             Ok(acl) => self.create_parent_with_acl(node, mode, &acl),
             Err(error) => Reply::refused(error),
         };
+        let mut is_created = false;
         for result in self.pipeline(&nodes[first_missing..], levels_at_once(path), create).await {
-            match result {
-                Ok(_) => {}
+            is_created = match result {
+                Ok(_) => true,
                 // Another client has created the node since the lookup.
-                Err(error) if error.kind() == ErrorKind::NodeExists => {}
+                Err(error) if error.kind() == ErrorKind::NodeExists => false,
                 Err(error) => return Err(error),
-            }
+            };
         }
-        Ok(())
+        Ok(is_created)
     }
 }
 
-/// Does what [`Client::ensure_path`] does, without a `sync`. It is for callers whose write has just
-/// failed with `NoNode`, which has made the server catch up, or whose next write checks the result.
+/// Does what [`Client::ensure_path`] does, but takes nothing over, and sends no `sync`. It is for
+/// callers whose write has just failed with `NoNode`, which has made the server catch up, or whose
+/// next write checks the result.
 ///
 /// # Errors
 /// As `ensure_path`.
@@ -322,7 +362,7 @@ impl Client {
 pub async fn ensure_parent(client: &Client, path: &str, parents: Parents) -> Result<(), Error> {
     let acl = |node: &str| client.acl_for_new_node("create", node).map(<[Acl]>::to_vec);
     let result = client.ensure_path_with(path, parents, acl).await;
-    result.map_err(|error| error.within("ensure_path"))
+    result.map(drop).map_err(|error| error.within("ensure_path"))
 }
 
 /// The nodes for which a server has denied `exists` in this session, by their paths on the server.

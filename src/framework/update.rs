@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::after_sync::read_after_sync;
-use super::anchors::{KeptBy, allow_data};
+use super::anchors::{Denials, KeptBy, allow_data};
 use super::retry::RetryPolicy;
 use crate::client::Client;
 use crate::error::{Error, ErrorKind};
@@ -75,17 +75,26 @@ impl Client {
         let mut is_synced = false;
         let policy = RetryPolicy::exponential(BACKOFF_MIN, BACKOFF_MAX);
         let mut conflicts = policy.attempts_max(ATTEMPTS_MAX).at_once(1).retries();
+        let mut denials = Denials::default();
 
         loop {
             match read.and_then(|(data, stat)| Ok((change(&data)?, stat))) {
                 Ok((new_data, stat)) => {
-                    allow_data(self, path, &stat, KeptBy::Anchor).await?;
-                    match self.set_data_at(path, new_data, stat.version).await {
-                        // Another client has written first.
-                        Err(error) if error.kind() == ErrorKind::BadVersion => {
-                            conflicts.pause(self, error).await?;
-                        }
-                        result => return result,
+                    let written = match allow_data(self, path, &stat, KeptBy::Anchor).await {
+                        Ok(()) => self.set_data_at(path, new_data, stat.version).await,
+                        Err(error) if error.kind() == ErrorKind::NoNode => Err(error),
+                        Err(error) => return Err(error),
+                    };
+                    let Err(error) = written else { return written };
+
+                    // Another client has written first, or the node may have been replaced.
+                    if matches!(error.kind(), ErrorKind::BadVersion | ErrorKind::NoNode) {
+                        conflicts.pause(self, error).await?;
+                    } else if !denials
+                        .should_retry(self, path, &stat, KeptBy::Anchor, &error)
+                        .await?
+                    {
+                        return Err(error);
                     }
                 }
                 Err(error) => {

@@ -35,6 +35,11 @@ impl Client {
     /// session, so a lost connection is not an error. To renew an identity that expires, use
     /// [`replace_auth`](Self::replace_auth).
     ///
+    /// This is a login, so the client must then [choose the ACL of new
+    /// nodes](crate::manual::security#permissions). But a client that has already created an open
+    /// node by default, other than a parent, or has resumed its session,
+    /// goes on creating open nodes until it chooses.
+    ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
     /// client.add_auth("digest", "user:password").await?;
@@ -47,6 +52,7 @@ impl Client {
     /// then ends for this client, and every later operation fails, too.
     #[doc(alias = "addAuthInfo")]
     pub fn add_auth(&self, scheme: &str, auth: impl AsRef<[u8]>) -> Reply<()> {
+        self.shared().creates_open_nodes.get_or_init(|| false);
         self.shared().handover.add(scheme, auth.as_ref().into());
         self.session_local::<Identities>().add(scheme, auth.as_ref());
 

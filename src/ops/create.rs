@@ -1,7 +1,7 @@
 //! Creates nodes.
 
 use crate::client::Client;
-use crate::client::reply::Reply;
+use crate::client::reply::{Call, Reply};
 use crate::error::Error;
 use crate::proto::replies::Create2Reply;
 use crate::proto::requests::{CreateRequest, CreateTtlRequest};
@@ -70,7 +70,7 @@ impl Client {
     /// `ConnectionLoss` the node may exist.
     pub fn create(&self, path: &str, data: impl AsRef<[u8]>, mode: CreateMode) -> Reply<Created> {
         match self.acl_for_new_node("create", path) {
-            Ok(acl) => self.create_with_acl(path, data, mode, acl),
+            Ok(_) => self.send_create(path, data.as_ref(), mode, None),
             Err(error) => Reply::refused(error),
         }
     }
@@ -97,8 +97,20 @@ impl Client {
         mode: CreateMode,
         acl: &[Acl],
     ) -> Reply<Created> {
+        self.send_create(path, data.as_ref(), mode, Some(acl))
+    }
+
+    /// Creates a node with its own ACL, or else with the default one.
+    fn send_create(
+        &self,
+        path: &str,
+        data: &[u8],
+        mode: CreateMode,
+        own_acl: Option<&[Acl]>,
+    ) -> Reply<Created> {
         const NAME: &str = "create";
 
+        let acl = own_acl.unwrap_or(self.default_acl.or_open());
         let ttl_ms = match validate_create(NAME, path, mode, acl) {
             Ok(ttl_ms) => ttl_ms,
             Err(error) => return Reply::refused(error),
@@ -106,27 +118,36 @@ impl Client {
 
         let op = op_code(mode);
         let full_path = self.chroot.full_to_create(path, mode);
-        let encoded_data = self.compression.encode(data.as_ref());
+        let encoded_data = self.compression.encode(data);
         let data = Some(&encoded_data[..]);
         let acl = Some(acl_records(acl));
         let flags = mode.flags();
-        let encode = |out: &mut Vec<u8>| match ttl_ms {
+        let encode = |_: &Call, out: &mut Vec<u8>| match ttl_ms {
             Some(ttl_ms) => {
                 out.put(&CreateTtlRequest { path: full_path, data, acl, flags, ttl_ms });
             }
             None => out.put(&CreateRequest { path: full_path, data, acl, flags }),
         };
 
-        self.submit_simple(op, NAME, Some(path), WatchEffect::None, encode, |call, reply| {
+        let mut call = Call::new(self, NAME, Some(path));
+        if own_acl.is_none() {
+            call.use_default_acl(self);
+        }
+        self.submit(op, call, WatchEffect::None, None, encode, |call, reply| {
             let Create2Reply { path, stat } = call.read(reply)?;
+            call.record_creation();
             Ok(Created { path: call.strip(&path)?, stat })
         })
     }
 
     /// Returns the default ACL, or the error of the operation `op` if the client has none.
     pub(crate) fn acl_for_new_node(&self, op: &'static str, path: &str) -> Result<&[Acl], Error> {
-        let acl = self.default_acl.for_new_node();
-        acl.map_err(|invalid| Error::invalid_acl(op, invalid).with_path(Some(path)))
+        if self.default_acl.chosen().is_some()
+            || self.shared().creates_open_nodes.get() != Some(&false)
+        {
+            return Ok(self.default_acl.or_open());
+        }
+        Err(Error::invalid_acl(op, InvalidAcl::NotChosen).with_path(Some(path)))
     }
 }
 

@@ -232,9 +232,12 @@ impl Client {
             }
             out.put(&MultiHeader::DONE);
         };
-        let call = Call { op_paths: op_paths.into(), ..Call::new(self, NAME, None) };
+        let mut call = Call { op_paths: op_paths.into(), ..Call::new(self, NAME, None) };
+        if verbs.iter().any(|verb| matches!(verb, Verb::Create { acl: None, .. })) {
+            call.use_default_acl(self);
+        }
         self.submit(OpCode::Multi, call, WatchEffect::None, None, encode, |call, reply| {
-            decode_results(call, reply)
+            decode_results(call, reply).inspect(|_| call.record_creation())
         })
     }
 

@@ -122,7 +122,7 @@ impl Ancestors {
             // The node may have been protected, and must not come back open to everybody.
             _ => Err(Error::rejected("get_acl", ErrorCode::NoAuth).with_path(Some(ancestor))),
         };
-        client.ensure_path_with(parent, Parents::Container, acl_for).await
+        client.ensure_path_with(parent, Parents::Container, acl_for).await.map(drop)
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Ancestor>> {

@@ -1,9 +1,9 @@
 //! The ACL of a container that is created as a parent. It is a stored format.
 //!
 //! The servers delete an empty container with its data, and no request shows which nodes are
-//! containers. So the ACL of such a parent withholds the permission to write, and records that in
-//! *marks*: for each identity that could write, an entry without permissions. The open ACL becomes
-//! `world:anyone:cdra` and `world:anyone:`.
+//! containers. So the ACL of such a parent has *marks*: for each entry that could write, an entry
+//! without permissions. An entry with ADMIN also loses its permission to write, because its clients
+//! can get that back. The open ACL becomes `world:anyone:cdra` and `world:anyone:`.
 //!
 //! ZooKeeper checks only the identity of a new entry, and an entry without permissions neither
 //! allows nor denies anything. The marks tell a container from a node that somebody has protected
@@ -12,30 +12,26 @@
 use crate::proto::Perms;
 use crate::types::acl::Acl;
 
-/// Returns the ACL that a container has in place of `acl`: with marks, and without WRITE.
-///
-/// WRITE stays if an entry with this permission lacks ADMIN, because its clients could not get it
-/// back.
+/// Returns the ACL that a container has in place of `acl`: with marks, and without WRITE in the
+/// entries that have ADMIN.
 pub fn marked_acl(acl: &[Acl]) -> Vec<Acl> {
     let acl = unmarked_acl(acl);
+    let withhold = |entry: &Acl| {
+        let withheld = if grants(entry, Perms::ADMIN) { Perms::WRITE } else { Perms::NONE };
+        entry.with_perms(Perms(entry.perms().0 & !withheld.0))
+    };
     let writers = acl.iter().filter(|entry| grants(entry, Perms::WRITE));
-    let can_restore = writers.clone().all(|entry| grants(entry, Perms::ADMIN));
-    let withheld = if can_restore { Perms::WRITE } else { Perms::NONE };
-
-    let entries = acl.iter().map(|entry| entry.with_perms(Perms(entry.perms().0 & !withheld.0)));
     let marks = writers.map(|entry| entry.with_perms(Perms::NONE));
-    entries.chain(marks).collect()
+    acl.iter().map(withhold).chain(marks).collect()
 }
 
 /// Returns the ACL that the ACL of a container stands for: without marks, and with WRITE. Returns
 /// an ACL without marks as it is.
 pub fn unmarked_acl(acl: &[Acl]) -> Vec<Acl> {
     let (marks, entries): (Vec<_>, Vec<_>) = acl.iter().partition(|entry| is_mark(entry, acl));
-    let is_withheld = !entries.iter().any(|entry| grants(entry, Perms::WRITE));
-
     let restore = |entry: &Acl| {
         let has_mark = marks.iter().any(|mark| same_identity(mark, entry));
-        if is_withheld && has_mark && grants(entry, Perms::ADMIN) {
+        if has_mark && grants(entry, Perms::ADMIN) {
             entry.with_perms(entry.perms() | Perms::WRITE)
         } else {
             entry.clone()
@@ -86,9 +82,24 @@ mod tests {
     }
 
     #[test]
-    fn writer_that_cannot_change_the_acl_keeps_its_permission() {
+    fn only_a_writer_that_cannot_change_the_acl_keeps_its_permission() {
         let acl = [ip("a", Perms::ALL), ip("b", Perms::READ | Perms::WRITE)];
-        assert_eq!(text(&marked_acl(&acl)), "ip:a:cdrwa,ip:b:rw,ip:a:,ip:b:");
+        assert_eq!(text(&marked_acl(&acl)), "ip:a:cdra,ip:b:rw,ip:a:,ip:b:");
+    }
+
+    #[test]
+    fn added_writer_does_not_cost_the_owner_its_permission() {
+        let mut acl = marked_acl(&[ip("a", Perms::ALL)]);
+        acl.push(ip("b", Perms::WRITE));
+        assert_eq!(text(&unmarked_acl(&acl)), "ip:a:cdrwa,ip:b:w");
+    }
+
+    /// Version 0.2.0 has stored this form.
+    #[test]
+    fn marks_beside_a_kept_permission_are_removed() {
+        let writers = [ip("a", Perms::ALL), ip("b", Perms::WRITE)];
+        let marks = [ip("a", Perms::NONE), ip("b", Perms::NONE)];
+        assert_eq!(unmarked_acl(&[writers.clone(), marks].concat()), writers);
     }
 
     #[test]

@@ -2,37 +2,22 @@
 
 use std::sync::Arc;
 
-use super::acl::{Acl, InvalidAcl};
+use super::acl::Acl;
 
 static OPEN: [Acl; 1] = [Acl::open()];
 
-/// The default ACL of a client, and whether the application has chosen it.
-#[derive(Debug, Clone)]
-pub(crate) enum DefaultAcl {
-    /// The client has no login, and the application has chosen nothing. So new nodes are open.
-    Open,
-    /// The client has a login, and the application has chosen nothing. Open nodes would expose its
-    /// data, and private ones would lock other identities out of shared recipes.
-    Missing,
-    Chosen(Arc<[Acl]>),
-}
+/// The default ACL of a client, if the application has chosen one.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct DefaultAcl(Option<Arc<[Acl]>>);
 
 impl DefaultAcl {
-    /// Returns the ACL for a new node.
-    ///
-    /// # Errors
-    /// `NotChosen`.
-    pub(crate) fn for_new_node(&self) -> Result<&[Acl], InvalidAcl> {
-        match self {
-            Self::Missing => Err(InvalidAcl::NotChosen),
-            _ => Ok(self.or_open()),
-        }
+    pub(crate) fn new(acl: Vec<Acl>) -> Self {
+        Self(Some(acl.into()))
     }
 
     /// Returns the ACL that the application has chosen.
     pub(crate) fn chosen(&self) -> Option<&[Acl]> {
-        let Self::Chosen(acl) = self else { return None };
-        Some(acl)
+        self.0.as_deref()
     }
 
     /// Returns the ACL that the application has chosen, or else the open one.

@@ -190,7 +190,7 @@ async fn an_unknown_authentication_scheme_in_the_options_ends_the_session() {
 #[tokio::test]
 async fn default_acl_of_a_client_applies_to_new_nodes() {
     let fixture = Fixture::start().await;
-    let client = fixture.connect().await;
+    let client = fixture.connect().await.with_default_acl(vec![Acl::open()]);
     soon(client.add_auth("digest", "ann:x")).await.unwrap();
     let private = client.with_default_acl(vec![Acl::creator_all()]);
     soon(private.create("/a", "", PERSISTENT)).await.unwrap();

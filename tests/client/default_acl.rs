@@ -82,17 +82,50 @@ async fn handle_overrides_the_acl_of_the_options_and_an_open_acl_is_a_choice() {
 }
 
 #[tokio::test]
-async fn later_identity_demands_no_acl_even_in_the_next_session() {
-    let fixture = Fixture::start().await;
-    let options = ConnectOptions::new().create_chroot(true);
-    let supervisor = soon(Supervisor::connect(options, &fixture.connect_string())).await.unwrap();
-    let first = supervisor.client();
-    soon(first.add_auth("digest", "ann:secret")).await.unwrap();
-    soon(first.create("/a", "", PERSISTENT)).await.unwrap();
+async fn add_auth_is_a_login_in_all_sessions_unless_the_client_has_created_an_open_node() {
+    for has_created in [false, true] {
+        let fixture = Fixture::start().await;
+        let options = ConnectOptions::new().create_chroot(true);
+        let supervisor =
+            soon(Supervisor::connect(options, &fixture.connect_string())).await.unwrap();
+        let check =
+            async |client: &Client, path| match soon(client.create(path, "secret", PERSISTENT))
+                .await
+            {
+                Err(error) if !has_created => assert_asks_for_an_acl(&error),
+                created => assert!(has_created && created.is_ok(), "{created:?}"),
+            };
 
-    soon(first.close()).await.unwrap();
-    let second = soon(supervisor.next_session(0)).await.unwrap().client;
-    soon(second.create("/b", "", PERSISTENT)).await.unwrap();
+        let first = supervisor.client();
+        // Neither a parent nor a failed attempt counts.
+        soon(first.ensure_path("/parent", Parents::Container)).await.unwrap();
+        soon(first.create("/parent", "", PERSISTENT)).await.unwrap_err();
+        if has_created {
+            check(&first, "/before").await;
+        }
+        // The login counts for the other handles, too.
+        let private = first.with_default_acl(vec![Acl::creator_all()]);
+        soon(private.add_auth("digest", "ann:secret")).await.unwrap();
+        soon(private.create("/private", "", PERSISTENT)).await.unwrap();
+        check(&first, "/a").await;
+
+        soon(first.close()).await.unwrap();
+        check(&soon(supervisor.next_session(0)).await.unwrap().client, "/b").await;
+    }
+}
+
+#[tokio::test]
+async fn add_auth_concerns_neither_other_clients_of_the_options_nor_a_resumed_session() {
+    let fixture = Fixture::start().await;
+    let options = ConnectOptions::new();
+    let first = fixture.connect_with(options.clone()).await;
+    soon(first.add_auth("digest", "ann:secret")).await.unwrap();
+    soon(fixture.connect_with(options).await.create("/a", "", PERSISTENT)).await.unwrap();
+
+    let ticket = soon(first.detach()).await.unwrap();
+    let resumed = fixture.connect_with(ConnectOptions::new().resume(ticket)).await;
+    soon(resumed.add_auth("digest", "ann:secret")).await.unwrap();
+    soon(resumed.create("/b", "", PERSISTENT)).await.unwrap();
 }
 
 #[tokio::test]

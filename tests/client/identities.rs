@@ -202,7 +202,7 @@ async fn closing_fails_if_a_refused_identity_ends_the_session_first() {
 async fn refused_identity_does_not_free_a_lock_before_the_deadline_of_its_guard() {
     let (server, tokens, wire) = start().await;
     let supervisor = supervise(ConnectOptions::new(), &wire).await;
-    let client = supervisor.client();
+    let client = supervisor.client().with_default_acl(vec![Acl::open()]);
     client.add_auth(SCHEME, [1]).await.unwrap();
     client.add_auth(SCHEME, [2]).await.unwrap();
     let guard = Mutex::new(&client, "/lock").lock().await.unwrap();

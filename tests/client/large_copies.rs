@@ -51,7 +51,7 @@ async fn large_copy_writes_nothing_if_its_last_node_cannot_be_read() {
 #[tokio::test]
 async fn large_copy_gives_each_of_many_read_only_parents_its_acl() {
     let server = TestingServer::start().await.unwrap();
-    let client = server.connect().await.unwrap();
+    let client = server.connect().await.unwrap().with_default_acl(vec![Acl::open()]);
     soon(client.add_auth("digest", "ann:secret")).await.unwrap();
     let data = "x".repeat(15_000);
     let parent = |nth| format!("/{nth:04}\t\tworld:anyone:r\n/{nth:04}/child\t{data}\n");
@@ -67,7 +67,7 @@ async fn large_copy_gives_each_of_many_read_only_parents_its_acl() {
 #[tokio::test]
 async fn large_copy_completes_early_parents_before_it_creates_its_last_node() {
     let server = TestingServer::start().await.unwrap();
-    let client = server.connect().await.unwrap();
+    let client = server.connect().await.unwrap().with_default_acl(vec![Acl::open()]);
     soon(client.add_auth("digest", "app:secret")).await.unwrap();
 
     // Each read-only parent waits for its last ACL. The first one also waits for its sequence

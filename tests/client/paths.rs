@@ -53,7 +53,7 @@ async fn creating_missing_parents_does_not_change_existing_parents() {
     soon(client.ensure_path("/a/b/c", Parents::Persistent)).await.unwrap();
     let requests = wire.requests();
     soon(client.ensure_path("/a/b/c", Parents::Persistent)).await.unwrap();
-    assert_eq!(wire.requests(), requests + 1 + 3);
+    assert_eq!(wire.requests(), requests + 1 + 3 + 1, "a sync, the lookups, and the ACL");
     soon(client.ensure_path("/", Parents::Persistent)).await.unwrap();
     let (data, stat) = soon(client.get_data("/a")).await.unwrap();
     assert_eq!((&data[..], stat.version), (&b"data"[..], Version(0)));

@@ -16,7 +16,7 @@ use znode_tests::support::{Raw, Wire};
 
 use crate::fixture::{Fixture, SHORT, soon};
 use crate::routes::Routes;
-use crate::supervised::{created, supervise, until};
+use crate::supervised::{created, until};
 
 const PARENT: &str = "/app";
 const NODE: &str = "/app/host";
@@ -26,6 +26,12 @@ fn refused(event: &SupervisorEvent) -> Option<ErrorKind> {
         SupervisorEvent::EphemeralRefused { error, .. } => Some(error.kind()),
         _ => None,
     }
+}
+
+/// Returns a supervisor that creates open nodes, also after `add_auth`.
+async fn supervise(fixture: &Fixture) -> (Supervisor, Wire) {
+    let (supervisor, wire) = crate::supervised::supervise(fixture).await;
+    (supervisor.with_default_acl(vec![Acl::open()]), wire)
 }
 
 /// Creates a parent that only clients with the same credentials can use.

@@ -12,7 +12,7 @@ use znode_testing::TestingServer;
 
 use crate::drop_everywhere::{drop_at_every_await, nothing_protected};
 use crate::fixture::{Fixture, Wire, next_event, soon};
-use znode_tests::support::{Capture, spawn};
+use znode_tests::support::spawn;
 
 const PERSISTENT: CreateMode = CreateMode::Persistent;
 const CUTS: [fn(&Wire, OpCode); 2] = [Wire::cut_before_reply, Wire::cut_before_arrival];
@@ -220,7 +220,6 @@ async fn transaction_with_a_witness_notices_a_recreated_node() {
     let (client, other) = (fixture.connect().await, fixture.connect().await);
     create(&client, "/jobs", "7").await;
     create(&client, "/jobs/a", "1").await;
-    let (capture, _recording) = Capture::start();
     let calls = Cell::new(0);
     let taking = client.transact(async |tx| {
         tx.witness("/jobs").await?;
@@ -239,7 +238,6 @@ async fn transaction_with_a_witness_notices_a_recreated_node() {
     });
     assert_eq!(soon(taking).await.unwrap(), 2);
     assert_eq!(read(&client, "/jobs").await, 7, "the witness keeps its data");
-    assert!(!capture.text().contains("has no witness"));
 }
 
 #[tokio::test]
@@ -253,20 +251,24 @@ async fn witness_must_exist_and_be_read_first() {
 }
 
 #[tokio::test]
-async fn deletion_without_a_witness_is_logged_once() {
+async fn deletion_of_a_read_node_is_refused_without_a_witness() {
     let fixture = Fixture::start().await;
     let client = fixture.connect().await;
-    let (capture, _recording) = Capture::start();
-    for _ in 0..2 {
-        create(&client, "/job", "").await;
-        let taking = client.transact(async |tx| {
-            tx.get("/job").await?;
-            tx.delete("/job");
-            Ok(())
-        });
-        soon(taking).await.unwrap();
-    }
-    assert_eq!(capture.text().matches("has no witness").count(), 1);
+    create(&client, "/job", "").await;
+    let taking = client.transact(async |tx| {
+        tx.get("/job").await?;
+        tx.delete("/job");
+        Ok(())
+    });
+    let error = soon(taking).await.unwrap_err();
+    assert_eq!((error.kind(), error.outcome()), (ErrorKind::BadArguments, Outcome::NotSent));
+    assert!(error.to_string().contains("tx.witness"), "{error}");
+
+    let deleting = client.transact(async |tx| {
+        tx.delete("/job");
+        Ok(())
+    });
+    soon(deleting).await.unwrap();
 }
 
 #[tokio::test]

@@ -40,7 +40,7 @@ async fn create_or_set_gives_up_if_its_node_keeps_coming_and_going() {
     // The first attempt, and 16 retries.
     for _ in 0..=16 {
         refuse(&mut peer, OpCode::Create2, ErrorCode::NodeExists).await;
-        refuse(&mut peer, OpCode::GetAcl, ErrorCode::NoNode).await;
+        refuse(&mut peer, OpCode::GetAcl, ErrorCode::NoAuth).await;
         refuse(&mut peer, OpCode::SetData, ErrorCode::NoNode).await;
     }
     assert_eq!(soon(storing).await.unwrap().unwrap_err().kind(), ErrorKind::NoNode);

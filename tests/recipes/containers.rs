@@ -7,13 +7,16 @@ use futures::future::join_all;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 use znode::proto::OpCode;
-use znode::{Acl, Client, ConnectOptions, CreateMode, Error, ErrorKind, Op, Perms, Version};
+use znode::{
+    Acl, Client, ConnectOptions, CreateMode, Error, ErrorKind, Op, Parents, Perms, Version,
+};
 use znode_recipes::{
     AtomicValue, Configuration, Counter, Discovery, Group, LeaderLatch, LeaderSelector, LockError,
-    Mutex, PeriodicJob, PersistentNode, RecipeError, Semaphore, ShardedQueue, TtlNode,
+    Mutex, PeriodicJob, PersistentNode, Queue, RecipeError, Semaphore, ShardedQueue, SimpleQueue,
+    TtlNode,
 };
 use znode_testing::{InstanceSpec, ServerVersion, TestingServer};
-use znode_tests::support::GUARD;
+use znode_tests::support::{GUARD, size};
 
 use crate::fixture::{CUTS, Fixture, soon};
 
@@ -33,9 +36,12 @@ enum Method {
     CreateOrSet,
     Update,
     Transact,
+    /// `ensure_path`, and then a plain write.
+    EnsurePath,
 }
 
-const METHODS: [Method; 3] = [Method::CreateOrSet, Method::Update, Method::Transact];
+const METHODS: [Method; 4] =
+    [Method::CreateOrSet, Method::Update, Method::Transact, Method::EnsurePath];
 
 async fn pay(client: &Client, method: Method) -> Result<(), Error> {
     match method {
@@ -49,6 +55,10 @@ async fn pay(client: &Client, method: Method) -> Result<(), Error> {
                 Ok(())
             };
             client.transact(body).await
+        }
+        Method::EnsurePath => {
+            client.ensure_path(ORDER, Parents::Persistent).await?;
+            client.set_data(ORDER, "paid", Version::ANY).await.map(drop)
         }
     }
 }
@@ -71,7 +81,7 @@ async fn assert_refuses_data(client: &Client) {
     for error in [set, multi] {
         assert_eq!((error.kind(), error.path()), (ErrorKind::NoAuth, Some(ORDER)));
         let text = error.to_string();
-        assert!(text.contains("container") && text.contains("create_or_set"), "{text}");
+        assert!(text.contains("container") && text.contains("ensure_path"), "{text}");
     }
 }
 
@@ -96,7 +106,7 @@ async fn container_of_a_lock_shows_its_mark_and_refuses_data() {
 
 #[tokio::test]
 async fn containers_of_other_recipes_refuse_data() {
-    for recipe in ["semaphore", "election", "group", "counter"] {
+    for recipe in ["semaphore", "election", "group"] {
         let fixture = Fixture::start().await;
         let client = fixture.connect().await;
         let _running: Box<dyn Send> = match recipe {
@@ -104,8 +114,7 @@ async fn containers_of_other_recipes_refuse_data() {
                 Box::new(soon(Semaphore::new(&client, ORDER, 2).try_acquire()).await.unwrap())
             }
             "election" => Box::new(soon(LeaderLatch::new(&client, ORDER).lead()).await.unwrap()),
-            "group" => Box::new(soon(Group::new(&client, ORDER).join("ada", "")).await.unwrap()),
-            _ => Box::new(soon(Counter::<i64>::new(&client, LOCK).add(1)).await.unwrap()),
+            _ => Box::new(soon(Group::new(&client, ORDER).join("ada", "")).await.unwrap()),
         };
         assert_refuses_data(&client).await;
     }
@@ -157,6 +166,20 @@ async fn data_outlasts_the_lock_with_each_kind_of_acl_and_server() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn locks_for_many_keys_leave_no_nodes() {
+    let server = TestingServer::start_with(InstanceSpec::new().like_apache()).await.unwrap();
+    let client = server.connect().await.unwrap();
+    let before = server.znode_count().await;
+    for key in 0..size(100, 10_000) {
+        let lock = Mutex::new(&client, format!("/orders/{key}/lock"));
+        lock.lock().await.unwrap().release().await.unwrap();
+    }
+
+    sleep(MANY_CHECKS).await;
+    assert_eq!(server.znode_count().await, before);
+}
+
+#[tokio::test(start_paused = true)]
 async fn locks_without_data_leave_no_nodes() {
     let server = TestingServer::start_with(InstanceSpec::new().like_apache()).await.unwrap();
     let client = server.connect().await.unwrap();
@@ -190,6 +213,160 @@ async fn only_the_writers_get_their_permission_back() {
     let usual = acl_of(&owner, guard.path()).await;
     assert_eq!(acl_of(&owner, ORDER).await, usual);
     assert_eq!(acl_of(&owner, ANCHOR).await, usual);
+}
+
+/// Returns the clients of a service, and of a person who may do everything but change an ACL.
+async fn service_and_person(fixture: &Fixture) -> [Client; 2] {
+    let crwd = Perms::CREATE | Perms::READ | Perms::WRITE | Perms::DELETE;
+    let acl = vec![
+        Acl::new(Perms::ALL, "digest", "shop:dzbWUe+BoZHFZvyDrDT/LzC6kmA=").unwrap(),
+        Acl::new(crwd, "digest", "oncall:zqS01g1Y8mNwBEiHuvkSJAeEXr0=").unwrap(),
+    ];
+    let options = |login| ConnectOptions::new().auth("digest", login).default_acl(acl.clone());
+    [
+        fixture.connect_with(options("shop:secret")).await,
+        fixture.connect_with(options("oncall:secret")).await,
+    ]
+}
+
+#[tokio::test]
+async fn service_and_writer_without_admin_take_a_container_over_in_either_order() {
+    for (method, is_service_first) in METHODS.into_iter().flat_map(|it| [(it, true), (it, false)]) {
+        let fixture = Fixture::start().await;
+        let [service, person] = service_and_person(&fixture).await;
+        let guard = soon(Mutex::new(&service, LOCK).lock()).await.unwrap();
+        assert_refuses_data(&service).await;
+
+        for client in if is_service_first { [&service, &person] } else { [&person, &service] } {
+            soon(pay(client, method)).await.unwrap();
+            assert!(has_anchor(client).await, "{method:?}");
+        }
+        assert_eq!(acl_of(&service, ORDER).await, acl_of(&service, guard.path()).await);
+        soon(guard.release()).await.unwrap();
+        soon(service.delete_all(ORDER)).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn recipes_write_a_container_that_a_writer_without_admin_has_written_first() {
+    for is_counter in [true, false] {
+        let fixture = Fixture::start().await;
+        let [service, person] = service_and_person(&fixture).await;
+        let _guard = soon(Mutex::new(&service, LOCK).lock()).await.unwrap();
+
+        for (client, sum) in [(&person, 1), (&service, 2)] {
+            if is_counter {
+                assert_eq!(soon(Counter::<i64>::new(client, ORDER).add(1)).await.unwrap(), sum);
+            } else {
+                let node = PersistentNode::persistent(client, ORDER, sum.to_string()).unwrap();
+                soon(node.until_created()).await.unwrap();
+            }
+        }
+    }
+}
+
+/// Before 3.9.7 and 3.8.8, Apache's servers deny these writes for a while after the take-over.
+#[tokio::test]
+async fn first_write_to_a_busy_container_succeeds() {
+    for method in METHODS {
+        let fixture = Fixture::start().await;
+        let (writer, worker) = (fixture.connect().await, fixture.connect().await);
+        let _guard = soon(Mutex::new(&writer, LOCK).lock()).await.unwrap();
+
+        let work = join_all((0..8).map(async |task| {
+            for id in 0..20 {
+                drop(Mutex::new(&worker, format!("{ORDER}/{task}-{id}")).lock().await.unwrap());
+            }
+        }));
+        let (_, paid) = soon(futures::future::join(work, pay(&writer, method))).await;
+        paid.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn write_succeeds_if_a_new_container_replaces_the_one_that_is_taken_over() {
+    for (method, op) in
+        METHODS.into_iter().flat_map(|it| [(it, OpCode::GetChildren), (it, OpCode::SetAcl)])
+    {
+        let fixture = Fixture::start().await;
+        let (client, wire) = fixture.connect_wired().await;
+        let other = fixture.connect().await;
+        soon(other.ensure_path(LOCK, Parents::Container)).await.unwrap();
+
+        let replace = async || {
+            other.delete_all(ORDER).await.unwrap();
+            other.ensure_path(LOCK, Parents::Container).await.unwrap();
+        };
+        let (_, paid) =
+            soon(futures::future::join(wire.before(op, 1, replace), pay(&client, method))).await;
+        paid.unwrap();
+        assert!(has_anchor(&client).await, "{method:?} {op:?}");
+    }
+}
+
+#[tokio::test]
+async fn failed_delete_all_keeps_the_anchor_with_its_parent() {
+    let fixture = Fixture::start().await;
+    let (client, wire) = fixture.connect_wired().await;
+    let other = fixture.connect().await;
+    soon(other.ensure_path(ORDER, Parents::Container)).await.unwrap();
+    soon(pay(&other, Method::Update)).await.unwrap();
+    let error = soon(client.delete_all(ANCHOR)).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::BadArguments);
+
+    // The client finds this child only when its transaction has failed, and cannot list it.
+    let add_child = async || {
+        let acl = [world(Perms::CREATE)];
+        other.create_with_acl(LOCK, "", CreateMode::Persistent, &acl).await.unwrap();
+    };
+    let (_, deleted) = soon(futures::future::join(
+        wire.before(OpCode::Multi, 1, add_child),
+        client.delete_all(ORDER),
+    ))
+    .await;
+    assert_eq!(deleted.unwrap_err().kind(), ErrorKind::NoAuth);
+    assert!(has_anchor(&client).await);
+
+    soon(other.delete(LOCK, Version::ANY)).await.unwrap();
+    let below = format!("{ANCHOR}/znode-anchor/znode-anchor");
+    soon(other.ensure_path(&below, Parents::Persistent)).await.unwrap();
+    soon(client.delete_all(ORDER)).await.unwrap();
+    assert_eq!(soon(client.exists(ORDER)).await.unwrap(), None);
+}
+
+#[tokio::test]
+async fn new_chroot_takes_a_container_over() {
+    let fixture = Fixture::start().await;
+    let client = fixture.connect().await;
+    let _guard = soon(Mutex::new(&client, LOCK).lock()).await.unwrap();
+    let servers = format!("{}{ORDER}", fixture.connect_string());
+    soon(ConnectOptions::new().create_chroot(true).connect(&servers)).await.unwrap();
+    assert!(has_anchor(&client).await);
+}
+
+#[tokio::test]
+async fn recipes_with_a_persistent_node_create_parents_that_take_data() -> Result<(), RecipeError> {
+    let fixture = Fixture::start().await;
+    let client = fixture.connect().await;
+    Queue::new(&client, "/queue/a").put("").await?;
+    SimpleQueue::new(&client, "/simple/a").put("").await?;
+    ShardedQueue::new(&client, "/sharded/a").put("").await?;
+    Counter::<i64>::new(&client, "/counter/a").add(1).await?;
+    AtomicValue::new(&client, "/value/a").set("").await?;
+    Configuration::<String>::new(&client, "/settings/a").publish(None, &String::new()).await?;
+    Semaphore::with_shared_limit(&client, "/permits", "/limit/a", 1)
+        .acquire()
+        .await?
+        .release()
+        .await?;
+    PersistentNode::persistent(&client, "/node/a", "")?.until_created().await?;
+
+    for name in ["queue", "simple", "sharded", "counter", "value", "settings", "limit", "node"] {
+        let parent = format!("/{name}");
+        soon(client.set_data(&parent, "settings", Version::ANY)).await.unwrap();
+        assert_ne!(fixture.is_container(&parent).await, Some(true), "{parent}");
+    }
+    Ok(())
 }
 
 #[tokio::test]
@@ -259,7 +436,8 @@ async fn group_with_members_gets_no_anchor() {
     let client = fixture.connect().await;
     let _member = soon(Group::new(&client, ORDER).join("ada", "")).await.unwrap();
 
-    for method in METHODS {
+    soon(client.ensure_path(ORDER, Parents::Persistent)).await.unwrap();
+    for method in [Method::CreateOrSet, Method::Update, Method::Transact] {
         let error = soon(pay(&client, method)).await.unwrap_err();
         assert!(error.to_string().contains("store the data at another path"), "{error}");
     }
@@ -409,6 +587,9 @@ async fn private_client_stores_no_secret_in_a_public_container() {
         assert_eq!(soon(client.get_children(ORDER)).await.unwrap(), ["lock"]);
     }
 
+    soon(private.ensure_path(ORDER, Parents::Persistent)).await.unwrap();
+    assert_refuses_data(&private).await;
+
     // A witness gets no data.
     let body = async |tx: znode::TransactionContext| {
         tx.witness(ORDER).await?;
@@ -418,11 +599,38 @@ async fn private_client_stores_no_secret_in_a_public_container() {
     soon(private.transact(body)).await.unwrap();
 }
 
+#[tokio::test]
+async fn private_client_stores_no_secret_in_the_public_parent_of_a_counter() {
+    let fixture = Fixture::start().await;
+    let client = fixture.connect().await;
+    soon(Counter::<i64>::new(&client, LOCK).add(1)).await.unwrap();
+    soon(client.add_auth("digest", "ada:secret")).await.unwrap();
+
+    let private = client.with_default_acl(vec![Acl::creator_all()]);
+    for method in [Method::CreateOrSet, Method::Transact] {
+        let refused = soon(pay(&private, method)).await.unwrap_err();
+        assert!(refused.to_string().contains("use update"), "{refused}");
+    }
+    soon(pay(&private, Method::Update)).await.unwrap();
+}
+
+#[tokio::test]
+async fn container_is_taken_over_after_an_unprotected_write() {
+    for method in [Method::CreateOrSet, Method::EnsurePath] {
+        let fixture = Fixture::start().await;
+        let [service, person] = service_and_person(&fixture).await;
+        let _guard = soon(Mutex::new(&service, LOCK).lock()).await.unwrap();
+        soon(person.set_data(ORDER, "ordered", Version::ANY)).await.unwrap();
+        soon(pay(&person, method)).await.unwrap();
+        assert!(has_anchor(&person).await, "{method:?}");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn anchor_is_no_job_of_a_cold_standby() {
     let server = TestingServer::start().await.unwrap();
     let client = server.connect().await.unwrap();
-    client.ensure_path(ORDER, znode::Parents::Container).await.unwrap();
+    client.ensure_path(ORDER, Parents::Container).await.unwrap();
     pay(&client, Method::CreateOrSet).await.unwrap();
 
     let standby = znode_recipes::ColdStandby::new(&client, ORDER);

@@ -3,10 +3,11 @@
 //!
 //! Its arguments are a connect string, a recipe and a path. For each line `add COUNT`, it adds one
 //! so many times, and prints each sum. The recipe `read-write` has the commands of Curator's worker.
+//! The recipe `record` has an ACL with a second writer, and prints `refused` for a denied write.
 
 use std::time::Duration;
 
-use znode::{Client, Version};
+use znode::{Acl, Client, ErrorKind, Perms, Version};
 use znode_recipes::{Counter, LockErrorKind, Mutex, ReadWriteLock};
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
@@ -22,6 +23,9 @@ async fn main() -> Result<(), Error> {
     println!("done");
     if recipe == "read-write" {
         return read_and_write(&ReadWriteLock::new(&client, path)).await;
+    }
+    if recipe == "record" {
+        return write_record(&client, path).await;
     }
     for line in std::io::stdin().lines() {
         for _ in 0..line?.strip_prefix("add ").ok_or("expected add COUNT")?.parse::<u32>()? {
@@ -53,6 +57,23 @@ async fn read_and_write(lock: &ReadWriteLock) -> Result<(), Error> {
                 }
             },
             command => return Err(format!("there is no command {command}").into()),
+        }
+        println!("done");
+    }
+    Ok(())
+}
+
+async fn write_record(client: &Client, path: &str) -> Result<(), Error> {
+    let second_writer = Acl::new(Perms::READ | Perms::WRITE, "ip", "192.0.2.1")?;
+    let client = client.with_default_acl(vec![Acl::open(), second_writer]);
+    let mut guards = Vec::new();
+    for line in std::io::stdin().lines() {
+        match line?.as_str() {
+            "lock" => guards.push(Mutex::new(&client, format!("{path}/old")).lock().await?),
+            data => match client.update(path, |_| data).await {
+                Err(error) if error.kind() == ErrorKind::NoAuth => println!("refused"),
+                written => drop(written?),
+            },
         }
         println!("done");
     }

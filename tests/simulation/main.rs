@@ -5,6 +5,7 @@
 
 mod cache;
 mod configurations;
+mod containers;
 mod cuts;
 mod deadlines;
 mod double_barrier;

@@ -36,8 +36,9 @@ async fn supervise(world: &World, options: ConnectOptions) -> Supervisor {
 
 /// Creates the parent of the node as a container that only its creators may use.
 async fn create_parent(client: &Client) {
-    client.add_auth("digest", "app:secret").await.unwrap();
+    // In this order, so that the client goes on creating open nodes.
     client.create("/app", "", CreateMode::Persistent).await.unwrap();
+    client.add_auth("digest", "app:secret").await.unwrap();
     let acl = [Acl::creator_all()];
     client.create_with_acl(PARENT, "", CreateMode::Container, &acl).await.unwrap();
 }
@@ -207,8 +208,8 @@ fn deleted_parent_with_a_hidden_acl_never_gets_an_open_acl() {
     let spec = ClusterSpec::new(3).each(InstanceSpec::new().container_checks(SECOND));
     simulation(1).cluster(spec).run(|world| async move {
         let admin = world.connect().await.unwrap();
-        admin.add_auth("digest", "admin:secret").await.unwrap();
         admin.create("/app", "", CreateMode::Persistent).await.unwrap();
+        admin.add_auth("digest", "admin:secret").await.unwrap();
         let rights = znode::Perms::READ | znode::Perms::CREATE | znode::Perms::DELETE;
         let anyone = Acl::new(rights, "world", "anyone").unwrap();
         let acl = [Acl::creator_all(), anyone];

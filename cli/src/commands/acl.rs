@@ -4,7 +4,7 @@ use std::pin::pin;
 
 use futures::{Stream, StreamExt as _};
 use serde_json::json;
-use znode::__private::marked_acl;
+use znode::__private::{marked_acl, unmarked_acl};
 use znode::{Client, Error, ErrorKind, Stat, Version};
 
 use super::catch_up;
@@ -12,7 +12,7 @@ use crate::failure::Failure;
 use crate::output::Output;
 use crate::subtree::access::is_bare_container;
 use crate::transfer::if_exists;
-use crate::values::typed_acl_entry;
+use crate::values::{check_typed_acl, typed_acl_entry};
 
 /// The maximum number of nodes whose lists are changed at the same time.
 const CHANGES_MAX: usize = 64;
@@ -67,12 +67,14 @@ impl Acl {
                 }
             }
             Self::Set { path, entries, version, recursive: false } => {
+                check_typed_acl(entries).map_err(Failure::usage)?;
                 let version = version.map_or(Version::ANY, Version);
                 catch_up(client, path).await?;
                 let (entries, stat) = set(client, path, entries, version).await?;
                 print_json(path, &entries, &stat, out);
             }
             Self::Set { path, entries, recursive: true, .. } => {
+                check_typed_acl(entries).map_err(Failure::usage)?;
                 set_and_report(client, path, entries, out).await?;
             }
         }
@@ -81,7 +83,8 @@ impl Acl {
 }
 
 /// Replaces the ACL of a node, and returns the entries that were written. A container that was
-/// created as a parent keeps its marks, and still refuses the data that it would lose.
+/// created as a parent keeps its marks, and still refuses the data that it would lose. Other
+/// nodes get no marks, even if `entries` has them.
 pub(crate) async fn set(
     client: &Client,
     path: &str,
@@ -91,8 +94,11 @@ pub(crate) async fn set(
     let mut attempts = 0;
     loop {
         let (old, stat) = client.get_acl(path).await?;
-        let new =
-            if is_bare_container(&old, &stat) { marked_acl(entries) } else { entries.to_vec() };
+        let new = if is_bare_container(&old, &stat) {
+            marked_acl(entries)
+        } else {
+            unmarked_acl(entries)
+        };
 
         // Another client may take the container over in the meantime.
         let expected = if version == Version::ANY { stat.aversion } else { version };

@@ -4,14 +4,14 @@ use std::io::{self, IsTerminal as _, Write as _};
 use std::time::Duration;
 
 use serde_json::{Map, json};
-use znode::__private::{KeptBy, allow_data, read_after_sync};
+use znode::__private::{read_after_sync, refuse_anchor, set_existing};
 use znode::{Acl, Client, CreateMode, ErrorKind, Parents, Stat, Version};
 
 use crate::failure::{Failure, exit_code};
-use crate::inheritance::{InheritanceError, inheriting_acl, parent_of_new};
+use crate::inheritance::{InheritanceError, acl_for_create, inheriting_acl};
 use crate::output::{Output, escape, put_stat};
 use crate::transfer::if_exists;
-use crate::values::{duration, is_blank, typed_acl_entry};
+use crate::values::{check_typed_acl, duration, is_blank, typed_acl_entry};
 
 /// The arguments of `znode set`.
 #[derive(Debug, clap::Args)]
@@ -124,38 +124,18 @@ impl Set {
     }
 
     async fn create_or_set(&self, client: &Client, data: &[u8]) -> Result<Stat, Failure> {
-        let client = match inheriting_acl(client, &self.path).await {
+        let (path, mode) = (&self.path, CreateMode::Persistent);
+        let stored = match inheriting_acl(client, path).await {
             // A node that exists needs no ACL.
             Err(hidden @ InheritanceError::Hidden(_)) => {
-                return self.set_existing(client, data).await?.ok_or_else(|| hidden.into());
+                return if_exists(set_existing(client, path, data).await)?
+                    .ok_or_else(|| hidden.into());
             }
-            client => client?,
+            client => {
+                client?.create_or_set_with_parents(path, data, mode, Parents::Persistent).await
+            }
         };
-
-        let mode = CreateMode::Persistent;
-        let stored = client.create_or_set_with_parents(&self.path, data, mode, Parents::Persistent);
-        Ok(*stored.await?.stat())
-    }
-
-    /// Does what `create_or_set` does for an existing node. Returns `None` if the node is missing.
-    async fn set_existing(&self, client: &Client, data: &[u8]) -> Result<Option<Stat>, Failure> {
-        let path = &self.path;
-        match client.exists(path).await {
-            Ok(Some(stat)) if stat.is_ephemeral() => {
-                let what =
-                    "is ephemeral, so the data would vanish with its session; delete it first";
-                return Err(Failure::new(exit_code::CONFLICT, format!("node {path:?} {what}")));
-            }
-            Ok(Some(stat)) => {
-                // An anchor has no data and no children.
-                let client = client.with_default_acl(vec![Acl::read_only()]);
-                allow_data(&client, path, &stat, KeptBy::Anchor).await?;
-            }
-            Err(error) if error.kind() != ErrorKind::NoAuth => return Err(error.into()),
-            // The user may still have the permission to write.
-            Ok(None) | Err(_) => {}
-        }
-        Ok(if_exists(client.set_data(path, data, Version::ANY).await)?)
+        Ok(*stored?.stat())
     }
 
     /// Refuses to replace data by what a failed command leaves in a pipe: nothing, or the line end
@@ -186,7 +166,10 @@ impl Create {
     ) -> Result<(), Failure> {
         let client = match &self.acl[..] {
             [] => self.inherit(client).await?,
-            acl => client.with_default_acl(acl.to_vec()),
+            acl => {
+                check_typed_acl(acl).map_err(Failure::usage)?;
+                client.with_default_acl(acl.to_vec())
+            }
         };
 
         let mode = self.mode();
@@ -219,9 +202,10 @@ impl Create {
 
     /// Returns a client that gives the node, and its new parents, the ACL of the node above them.
     async fn inherit(&self, client: &Client) -> Result<Client, Failure> {
-        let hidden = match inheriting_acl(client, parent_of_new(&self.path)).await {
-            Err(hidden @ InheritanceError::Hidden(_)) => hidden,
-            client => return Ok(client?),
+        let refusal = match acl_for_create(client, &self.path).await {
+            Ok(acl) => return Ok(client.with_default_acl(acl)),
+            Err(InheritanceError::Client(error)) => return Err(error.into()),
+            Err(refusal) => refusal,
         };
 
         // Scripts treat the exit code for an existing node as a success.
@@ -234,7 +218,7 @@ impl Create {
             let what = format!("create {:?}: {}", self.path, ErrorKind::NodeExists);
             return Err(Failure::new(exit_code::CONFLICT, what));
         }
-        Err(Failure::new(exit_code::DENIED, format!("{hidden}, or with --acl")))
+        Err(Failure::new(exit_code::DENIED, format!("{refusal}; or choose it with --acl")))
     }
 
     fn mode(&self) -> CreateMode {
@@ -279,6 +263,7 @@ impl Rm {
         if self.recursive {
             return Ok(client.delete_all(&self.path).await?);
         }
+        refuse_anchor("delete", &self.path)?;
         let version = self.version.map_or(Version::ANY, Version);
         client.delete(&self.path, version).await.map_err(|error| {
             let advice = [(ErrorKind::NotEmpty, "add --recursive to delete them, too")];

@@ -33,6 +33,8 @@ pub(super) enum CommandError {
     Missing(String),
     /// A new node cannot inherit the ACL of the node at this path.
     HiddenAcl(String),
+    /// Nobody could repair a new node at this path if it inherited its ACL.
+    PermanentAcl(String),
     /// The client or the server has refused the command.
     Client(znode::Error),
     /// The answer to the command cannot be written.
@@ -50,7 +52,7 @@ impl CommandError {
             | Self::Unknown(_)
             | Self::Usage { .. } => "Usage".to_owned(),
             Self::Missing(_) => format!("{:?}", ErrorKind::NoNode),
-            Self::HiddenAcl(_) => format!("{:?}", ErrorKind::NoAuth),
+            Self::HiddenAcl(_) | Self::PermanentAcl(_) => format!("{:?}", ErrorKind::NoAuth),
             Self::Client(error) => format!("{:?}", error.kind()),
             Self::Output(_) => "Output".to_owned(),
         }
@@ -67,6 +69,7 @@ impl From<InheritanceError> for CommandError {
     fn from(error: InheritanceError) -> Self {
         match error {
             InheritanceError::Hidden(path) => Self::HiddenAcl(path),
+            InheritanceError::Permanent(path) => Self::PermanentAcl(path),
             InheritanceError::Client(error) => Self::Client(error),
         }
     }
@@ -101,7 +104,13 @@ impl fmt::Display for CommandError {
             Self::HiddenAcl(path) => write!(
                 f,
                 "Insufficient permission: a new node gets the ACL of {path}, but you may not read \
-                 all of that ACL; write an ACL after the data, such as auth::cdrwa"
+                 all of that ACL; write an ACL after the data, with an entry for each identity that \
+                 uses the node, such as auth::cdrwa,digest:SERVICE:HASH:cdrwa"
+            ),
+            Self::PermanentAcl(path) => write!(
+                f,
+                "{path} would get the ACL of its parent, with which nobody could change that ACL or \
+                 delete a child; write an ACL after the data, such as world:anyone:cdrwa"
             ),
             Self::Client(error) => refusal(error, f),
             Self::Output(error) => write!(f, "cannot print the result: {error}"),

@@ -62,8 +62,8 @@ pub(crate) fn contains(found: &[Acl], wanted: &[Acl]) -> bool {
     wanted.iter().all(|entry| is_auth(entry) || found.contains(entry))
 }
 
-/// Returns whether a node is a recipe's container that has never had data. If its ACL has kept
-/// WRITE, a container also keeps its marks once it has an anchor and data.
+/// Returns whether a node is a recipe's container that has never had data. A container also keeps
+/// its marks once a writer without ADMIN has given it an anchor and data.
 pub(crate) fn is_bare_container(acl: &[Acl], stat: &znode::Stat) -> bool {
     is_marked_acl(acl) && stat.version == znode::Version(0)
 }

@@ -4,7 +4,7 @@ use futures::future::join_all;
 use tokio::task::yield_now;
 use znode::__private::acl::{has_hidden_hash, is_auth, lacks_hash};
 use znode::__private::{get_nullable_data, marked_acl};
-use znode::{Acl, Error, ErrorKind, Stat};
+use znode::{Acl, Error, ErrorKind, Perms, Stat};
 
 use super::spool::Records;
 use super::{BATCH_NODES_MAX, Job, READ_BYTES_MAX, if_exists};
@@ -157,21 +157,25 @@ impl<'a> Survey<'a> {
     }
 
     /// Refuses to store a password in place of its hash, which would show the password and lock its
-    /// user out. An export is restored as it is, and an interrupted import is completed.
+    /// user out. An interrupted import is completed.
     fn check_hashes(&self, wanted: &NodeRecord, state: &State) -> Result<(), Failure> {
         let writes_acl = match state {
             State::Missing => true,
             State::Exists(found) => found.changes.acl && !found.is_marked(),
             State::Unreadable => false,
         };
-        if !writes_acl || self.is_resuming || self.job.spool.contents.is_export {
+        if !writes_acl || self.is_resuming {
             return Ok(());
         }
 
         // An export of version 1 has no first line. Its hashes can have any length, and Base64's
         // padding shows that they are no passwords.
         let is_password = |entry: &Acl| lacks_hash(entry) && !entry.id().ends_with('=');
-        if wanted.entries().iter().any(is_password) {
+        // A backup has the entries that the servers had, and an administrator can repair them.
+        let is_admin = |entry: &Acl| entry.perms().intersects(Perms::ADMIN) && !is_password(entry);
+        let is_restored =
+            self.job.spool.contents.is_export && wanted.entries().iter().any(is_admin);
+        if wanted.entries().iter().any(is_password) && !is_restored {
             return Err(Failure::usage(format!("node {:?}: acl: {NEEDS_HASH}", wanted.path)));
         }
         Ok(())

@@ -218,6 +218,88 @@ async fn container_keeps_its_marks_when_its_acl_changes() {
 }
 
 #[tokio::test]
+async fn printed_acl_of_a_container_can_be_written_back_with_another_entry() {
+    for way in ["acl set /top", "acl set --recursive /top", "shell"] {
+        let fixture = Fixture::start().await;
+        let client = super_client(&fixture).await;
+        let owner = [Acl::new(Perms::ALL, "ip", "127.0.0.1").unwrap()];
+        let acl = marked_acl(&owner);
+        soon(client.create_with_acl("/top", "", CreateMode::Persistent, &acl)).await.unwrap();
+        fixture.ok(&["create", "/top/plain"]).await;
+
+        let entries = fixture.ok(&["acl", "get", "/top"]).await + "ip:10.0.0.1:rw";
+        let ann = User::ann(&fixture);
+        if way == "shell" {
+            ann.run(way, &format!("setAcl /top {}", entries.replace('\n', ","))).await.text();
+        } else {
+            ann.run(&format!("{way} {}", entries.replace('\n', " ")), "").await.text();
+        }
+
+        fixture.run(&["set", "/top", "order"]).await.failed(5, "`znode set --create`");
+        fixture.ok(&["set", "--create", "/top", "order"]).await;
+        fixture.ok(&["set", "/top/plain", "order"]).await;
+    }
+}
+
+#[tokio::test]
+async fn anchor_is_deleted_only_with_its_parent() {
+    for way in [("rm -r -y /top", ""), ("shell", "deleteall -b 1 /top")] {
+        let (fixture, client) = with_container().await;
+        let ann = User::ann(&fixture);
+        fixture.ok(&["set", "--create", "/top", "order"]).await;
+
+        for (line, input) in [
+            ("rm /top/znode-anchor", ""),
+            ("rm -r -y /top/znode-anchor", ""),
+            ("shell", "delete /top/znode-anchor"),
+            ("shell", "deleteall -b 1 /top/znode-anchor"),
+        ] {
+            let refused = ann.run(line, input).await;
+            assert!(refused.errors.contains("delete the parent recursively"), "{refused:?}");
+        }
+        assert_eq!(fixture.ok(&["ls", "/top"]).await, "znode-anchor\n");
+
+        ann.run(way.0, way.1).await.text();
+        assert_eq!(soon(client.exists("/top")).await.unwrap(), None);
+    }
+}
+
+#[tokio::test]
+async fn command_creates_no_node_that_only_a_superuser_could_repair() {
+    let fixture = Fixture::start().await;
+    let ann = User::ann(&fixture);
+    fixture.ok(&["create", "/top", "--acl", "world:anyone:crw"]).await;
+    for (line, input) in
+        WAYS.iter().filter(|(line, _)| ["create", "shell"].iter().any(|it| line.starts_with(it)))
+    {
+        let refused = ann.run(line, input).await;
+        assert!(refused.code != 0 && refused.errors.contains("world:anyone:cdrwa"), "{refused:?}");
+    }
+    assert_eq!(fixture.ok(&["ls", "/top"]).await, "");
+    fixture.ok(&["create", "/top/new", "--acl", "world:anyone:cdrwa"]).await;
+}
+
+#[tokio::test]
+async fn advice_on_a_hidden_acl_leaves_moved_items_to_the_service() {
+    let fixture = Fixture::start().await;
+    let login = |login| User { fixture: &fixture, variables: vec![("ZNODE_AUTH", login)] };
+    let (service, mut person) = (login("digest:shop:secret"), login("digest:oncall:secret"));
+    let create =
+        "create /app --acl auth::cdrwa --acl digest:oncall:zqS01g1Y8mNwBEiHuvkSJAeEXr0=:cdrw";
+    for line in [create, "create /app/jobs", "queue put /app/dead job-9"] {
+        service.run(line, "").await.text();
+    }
+
+    let advice = "ZNODE_DEFAULT_ACL=auth::cdrwa,digest:SERVICE:HASH:cdrwa";
+    person.run("queue move /app/dead /app/jobs", "").await.failed(5, advice);
+    person
+        .variables
+        .push(("ZNODE_DEFAULT_ACL", "auth::cdrwa,digest:shop:dzbWUe+BoZHFZvyDrDT/LzC6kmA=:cdrwa"));
+    person.run("queue move /app/dead /app/jobs", "").await.text();
+    assert!(service.run("queue ls /app/jobs", "").await.text().contains("job-9"));
+}
+
+#[tokio::test]
 async fn import_stores_no_data_in_a_container() {
     let (fixture, _client) = with_container().await;
     let line = br#"{"path":"/","data":"order"}"#;

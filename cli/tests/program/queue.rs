@@ -289,7 +289,7 @@ async fn mistake_changes_no_queue() {
 #[tokio::test]
 async fn protected_item_is_not_moved_into_an_open_queue() {
     let fixture = Fixture::start().await;
-    let client = fixture.client().await;
+    let client = fixture.client().await.with_default_acl(vec![Acl::open()]);
     soon(client.add_auth("digest", "app:secret")).await.unwrap();
     let owner = client.with_default_acl(vec![Acl::creator_all()]);
     soon(Queue::new(&owner, "/dead").put("secret")).await.unwrap();

@@ -68,7 +68,7 @@ fn node() -> impl Strategy<Value = Node> {
 async fn super_client(fixture: &Fixture) -> Client {
     let client = fixture.client().await;
     soon(client.add_auth("digest", SUPER)).await.unwrap();
-    client
+    client.with_default_acl(vec![Acl::open()])
 }
 
 /// Creates the nodes, the first one as `/t`. Returns the items of each queue.

@@ -135,7 +135,7 @@ async fn acl_entry_that_would_lock_everybody_out_is_refused() {
 }
 
 #[tokio::test]
-async fn password_in_place_of_a_hash_is_imported_only_from_an_export() {
+async fn password_in_place_of_a_hash_is_imported_only_from_an_export_with_an_administrator() {
     let fixture = with_app().await;
     let line = r#"{"path":"/","acl":["world:anyone:ra","digest:ann:hunter2:cdrwa"]}"#;
     for arguments in [&["import", "/new"][..], &["import", "--overwrite", "/app"]] {
@@ -148,6 +148,11 @@ async fn password_in_place_of_a_hash_is_imported_only_from_an_export() {
 
     let header = r#"{"format":"znode-export","version":2}"#;
     let export = [header, line, r#"{"end":"znode-export","nodes":1}"#].join("\n");
+    let without_admin = export.replace("anyone:ra", "anyone:r");
+    fixture
+        .run_with(&["import", "/new"], without_admin.as_bytes())
+        .await
+        .failed(2, "needs the hash");
     fixture.run_with(&["import", "/new"], export.as_bytes()).await.text();
     // The node has this entry already.
     fixture.run_with(&["import", "/new"], line.as_bytes()).await.text();

@@ -4,8 +4,8 @@ use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 
 use tokio::sync::Mutex;
-use znode::__private::{ClientInternals, KeptBy, allow_data, ensure_parent};
-use znode::{Client, CreateMode, Error, ErrorKind, Op, Parents, Version};
+use znode::__private::{ClientInternals, Denials, KeptBy, allow_data, ensure_parent};
+use znode::{Client, CreateMode, Error, ErrorKind, Op, Parents, Stat, Version};
 
 use super::format::encode_index;
 use super::settings::Tree;
@@ -65,6 +65,7 @@ impl Publisher {
         let mut sync_first = false;
         let mut may_lack_versions = false;
         let mut backoff = RetryBackoff::new();
+        let mut denials = Denials::default();
         let _kept_witness = self.witnesses().keep();
 
         loop {
@@ -111,8 +112,10 @@ impl Publisher {
 
             // Another recipe may have created the node. The parent of the trees will keep it.
             if let Some(stat) = &stat {
-                let allowed = allow_data(&store.client, path, stat, KeptBy::Caller).await;
-                allowed.map_err(|error| store.wrap_error(error))?;
+                match allow_data(&store.client, path, stat, KeptBy::Caller).await {
+                    Err(error) if error.kind() == ErrorKind::NoNode => continue,
+                    allowed => allowed.map_err(|error| store.wrap_error(error))?,
+                }
             }
 
             let data = encode_index(&after);
@@ -147,7 +150,7 @@ impl Publisher {
                 Err(error) if lacks_versions(&error) && !may_lack_versions => {
                     may_lack_versions = true;
                 }
-                Err(error) => self.prepare_retry(error, node_version.is_none()).await?,
+                Err(error) => self.prepare_retry(error, stat.as_ref(), &mut denials).await?,
             }
 
             backoff.next(&store.client).await;
@@ -169,24 +172,36 @@ impl Publisher {
     }
 
     /// Returns `Ok` if a failed change can be retried: another client has changed the index first,
-    /// or the parent node was missing and was created now. Otherwise returns the error.
+    /// the parent node was missing and was created now, or a denial may pass. Otherwise returns the
+    /// error. `seen` is the index's node, unless the change was to create it.
     async fn prepare_retry(
         &self,
         error: RecipeError,
-        creates_index: bool,
+        seen: Option<&Stat>,
+        denials: &mut Denials,
     ) -> Result<(), RecipeError> {
         // The first operation of the transaction writes the index.
         let index_error = error.client_error().filter(|error| error.op_index() == Some(0));
         match index_error.map(Error::kind) {
-            Some(ErrorKind::NoNode) if creates_index => {
+            Some(ErrorKind::NoNode) if seen.is_none() => {
                 let parent = znode::path::parent(self.path()).filter(|parent| *parent != "/");
                 // The parent is the root: it is missing only if the client's chroot does not exist.
                 let Some(parent) = parent else { return Err(error) };
-                let result = ensure_parent(&self.store.client, parent, Parents::Container).await;
+                let result = ensure_parent(&self.store.client, parent, Parents::Persistent).await;
                 result.map_err(|error| self.store.wrap_error(error))
             }
             Some(ErrorKind::BadVersion | ErrorKind::NoNode | ErrorKind::NodeExists) => Ok(()),
-            _ => Err(error),
+            _ => {
+                let Some((denial, seen)) = index_error.zip(seen) else { return Err(error) };
+                let (client, path) = (&self.store.client, self.path());
+                let retries =
+                    denials.should_retry(client, path, seen, KeptBy::Caller, denial).await;
+                if retries.map_err(|error| self.store.wrap_error(error))? {
+                    Ok(())
+                } else {
+                    Err(error)
+                }
+            }
         }
     }
 

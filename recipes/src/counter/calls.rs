@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tracing::Span;
-use znode::{Op, Parents};
+use znode::Op;
 
 use crate::error::RecipeError;
 use crate::support::runtime::Runtime;
@@ -80,8 +80,6 @@ pub(super) struct Call {
     /// The caller owns the change, so that a dropped call frees its data at once. During an outage,
     /// the task does not look at the calls.
     pub(super) change: Weak<Change>,
-    /// The kind of node as which missing parents are created.
-    pub(super) parents: Parents,
     pub(super) span: Span,
     pub(super) caller: oneshot::Sender<Response>,
 }

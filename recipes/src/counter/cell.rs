@@ -9,7 +9,7 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 use tracing::Span;
 use znode::__private::ClientInternals;
-use znode::{Client, Error, ErrorKind, Outcome, Parents, Stat, Supervisor, Watched};
+use znode::{Client, Error, ErrorKind, Outcome, Stat, Supervisor, Watched};
 
 use super::calls::{Call, CallResult, Change, Decision, Proposal, Response};
 use super::store::Store;
@@ -23,7 +23,6 @@ use crate::support::recipe_span::RecipeSpan;
 pub(super) struct Cell {
     /// Makes the changes of this handle and its clones. Started with the first change.
     writer: Arc<OnceLock<Writer>>,
-    parents: Parents,
     /// The last field: if this has the application's last client, its drop waits for the deletion
     /// of the witness.
     store: Store,
@@ -41,18 +40,13 @@ impl Cell {
     /// when it is first used.
     pub(super) fn new(client: &Client, path: impl Into<String>) -> Self {
         let store = Store { client: client.without_deadline(), path: path.into().into() };
-        Self { store, parents: Parents::Container, writer: Arc::default() }
+        Self { store, writer: Arc::default() }
     }
 
     /// Makes the handle never compress the data.
     pub(super) fn without_compression(mut self) -> Self {
         self.store.client = self.store.client.without_compression();
         self
-    }
-
-    /// Sets the kind of node as which missing parents are created.
-    pub(super) fn set_parents(&mut self, parents: Parents) {
-        self.parents = parents;
     }
 
     /// Returns a stream of the data in each session of a supervisor, or else in this session.
@@ -93,12 +87,7 @@ impl Cell {
         to_front: Option<oneshot::Sender<Box<Call>>>,
     ) -> Result<oneshot::Receiver<Response>, RecipeError> {
         let (caller, response) = oneshot::channel();
-        let call = Box::new(Call {
-            change: Arc::downgrade(change),
-            parents: self.parents,
-            span: Span::current(),
-            caller,
-        });
+        let call = Box::new(Call { change: Arc::downgrade(change), span: Span::current(), caller });
 
         // A new call goes to the back. So does a proposal that the writer no longer waits for.
         let for_back = match to_front {
@@ -192,6 +181,6 @@ impl SessionState for Cell {
     fn in_session(&self, client: &Client) -> Self {
         let client = self.store.client.in_session_of(client).without_deadline();
         let store = Store { client, path: Arc::clone(&self.store.path) };
-        Self { store, writer: Arc::default(), ..*self }
+        Self { store, writer: Arc::default() }
     }
 }

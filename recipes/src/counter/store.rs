@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use znode::__private::{ANCHOR, KeptBy, allow_data, read_after_sync};
-use znode::{Client, CreateMode, ErrorKind, Op, OpResult, Parents, Stat, Version};
+use znode::__private::{ANCHOR, Denials, KeptBy, allow_data, read_after_sync};
+use znode::{Client, CreateMode, ErrorKind, Op, OpResult, Stat, Version};
 
 use crate::error::RecipeError;
 use crate::node::witness::{Committed, WitnessId, Witnesses};
@@ -75,7 +75,7 @@ impl Store {
         snapshot: &Snapshot,
         after: &[u8],
         operations: Vec<Op>,
-        parents: Parents,
+        denials: &mut Denials,
     ) -> Result<Attempt, RecipeError> {
         let path = &*self.path;
         // The snapshot's witness counts only while it exists.
@@ -94,8 +94,12 @@ impl Store {
                 if may_be_container(stat) {
                     self.create_anchor().await?;
                 }
-                let allowed = allow_data(&self.client, path, stat, KeptBy::Anchor).await;
-                allowed.map_err(|error| self.failed(error))?;
+                match allow_data(&self.client, path, stat, KeptBy::Anchor).await {
+                    Err(error) if error.kind() == ErrorKind::NoNode => {
+                        return Ok(Attempt::Replaced(None));
+                    }
+                    allowed => allowed.map_err(|error| self.failed(error))?,
+                }
                 Op::set_data(path, after, stat.version)
             }
         };
@@ -129,14 +133,19 @@ impl Store {
             ErrorKind::BadVersion => Ok(Attempt::Conflict),
             // The creation has failed, because the parent is missing.
             ErrorKind::NoNode if snapshot.node.is_none() => {
-                let created = make_parent(&self.client, path, parents, cause.clone()).await;
+                let created = make_parent(&self.client, path, cause.clone()).await;
                 created.map_err(|error| self.failed(error))?;
                 Ok(Attempt::Replaced(Some(Snapshot { node: None, witness: None })))
             }
             // The node was deleted since it was read.
             ErrorKind::NoNode => Ok(Attempt::Replaced(None)),
-            // A container has replaced the node, and has to be taken over.
-            ErrorKind::NoAuth if self.is_replaced(snapshot).await? => Ok(Attempt::Replaced(None)),
+            ErrorKind::NoAuth if let Some(seen) = snapshot.stat() => {
+                let retries = denials.should_retry(&self.client, path, seen, KeptBy::Anchor, cause);
+                match retries.await.map_err(|error| self.failed(error))? {
+                    true => Ok(Attempt::Replaced(None)),
+                    false => Err(error),
+                }
+            }
             ErrorKind::NodeExists => {
                 // Another client has created the node. The witness is created before the node is
                 // read, so that one read is enough.
@@ -184,13 +193,6 @@ impl Store {
         let what = "the value was written, but the previous value is not known, because \
                     other clients change the node all the time";
         Err(RecipeError::conflict(&self.path, what).but_unknown())
-    }
-
-    /// Returns whether the node of `snapshot` was deleted.
-    async fn is_replaced(&self, snapshot: &Snapshot) -> Result<bool, RecipeError> {
-        let Some(old) = snapshot.stat() else { return Ok(false) };
-        let current = self.read(false).await?;
-        Ok(current.is_none_or(|(_, stat)| stat.czxid != old.czxid))
     }
 
     /// Creates the anchor, unless it exists or the node was deleted.

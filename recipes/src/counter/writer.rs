@@ -7,7 +7,8 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tracing::Instrument;
 use znode::__private::ClientInternals;
-use znode::{Outcome, Parents, Version};
+use znode::__private::Denials;
+use znode::{Outcome, Version};
 
 use super::calls::{Call, CallResult, Calls, Change, Changed, ClosureRuns, Plan, Write};
 use super::contention::Contention;
@@ -48,7 +49,6 @@ struct Task {
 
 /// What the task remembers from one attempt for the first call to the next.
 struct Progress {
-    parents: Parents,
     is_replacement: bool,
     /// Whether each read follows a `sync`, so that it returns everything that was acknowledged
     /// before the call.
@@ -58,6 +58,7 @@ struct Progress {
     contention: Contention,
     /// The backoff after the node, its parent or the witness was created or deleted.
     race_backoff: RetryBackoff,
+    denials: Denials,
 }
 
 impl Writer {
@@ -201,7 +202,7 @@ impl Task {
         let attempt = tokio::select! {
             biased;
             attempt = turns.check_for_turns_during(
-                store.write(witnesses, snapshot, after, operations, progress.parents)
+                store.write(witnesses, snapshot, after, operations, &mut progress.denials)
             ) => attempt?,
             // If all its callers are gone, the write is not repeated after a lost connection.
             () = calls.wait_until_dropped(changes.len()) => return Ok(Some(Vec::new())),
@@ -251,12 +252,12 @@ impl Task {
 impl Progress {
     fn new(call: &Call) -> Self {
         Self {
-            parents: call.parents,
             is_replacement: matches!(call.change().as_deref(), Some(Change::Replacement(_))),
             is_synced: false,
             outdated: None,
             contention: Contention::new(),
             race_backoff: RetryBackoff::new(),
+            denials: Denials::default(),
         }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::TryFutureExt;
 use znode::__private::may_have_changed;
-use znode::{Client, CreateMode, Error, ErrorKind, OneshotWatcher, Outcome, Parents, Version};
+use znode::{Client, CreateMode, Error, ErrorKind, OneshotWatcher, Outcome, Version};
 
 use crate::counter::Counter;
 use crate::error::LockError;
@@ -183,7 +183,7 @@ async fn create(
         Ok(_) => Ok(()),
         Err(error) if error.kind() == ErrorKind::NodeExists => Ok(()),
         Err(error) if error.kind() == ErrorKind::NoNode => {
-            let created = make_parent(client, path, Parents::Container, error).await;
+            let created = make_parent(client, path, error).await;
             created.map_err(|error| LockError::client(path, error))
         }
         Err(error) => Err(LockError::client(path, error)),

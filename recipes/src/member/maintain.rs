@@ -3,7 +3,7 @@
 use std::future::pending;
 use std::sync::Arc;
 
-use znode::__private::{KeptBy, Resends, allow_data, find_own, may_have_changed};
+use znode::__private::{Denials, KeptBy, Resends, allow_data, find_own, may_have_changed};
 use znode::{
     Client, CreateMode, Error, ErrorKind, OneshotWatcher, Op, OpResult, Outcome, Parents,
     SessionId, Stat, Version, Zxid,
@@ -29,7 +29,7 @@ pub(super) struct Maintainer {
     parents: Parents,
     status: Arc<NodeStatus>,
     path_use: PathUse,
-    /// The `czxid` of the newest ephemeral node that certainly has this handle's ACL, or zero.
+    /// The `czxid` of the newest ephemeral node that this handle has created, or zero.
     own_czxid: Zxid,
     connection_losses: ConnectionLosses,
 }
@@ -44,8 +44,16 @@ enum Kind {
 impl Maintainer {
     /// Creates a maintainer for the node at `path`. Dropping the maintainer of an ephemeral node
     /// deletes that node in the background, unless another handle maintains it, too.
-    pub(super) fn new(client: Client, path: &Arc<str>, spec: NodeSpec, handle: &Handle) -> Self {
-        let path_use = PathUse::begin(&client, path, spec.lifetime, handle);
+    ///
+    /// # Errors
+    /// As [`PathUse::begin`].
+    pub(super) fn new(
+        client: Client,
+        path: &Arc<str>,
+        spec: NodeSpec,
+        handle: &Handle,
+    ) -> Result<Self, RecipeError> {
+        let path_use = PathUse::begin(&client, path, spec.lifetime, handle)?;
         let kind = match spec.lifetime {
             Lifetime::Ephemeral => {
                 Kind::Ephemeral(OwnedNode::at_shared_path(&client, path.to_string()))
@@ -54,7 +62,7 @@ impl Maintainer {
             Lifetime::Ttl(ttl) => Kind::Ttl(Touch::new(&client, path, ttl)),
         };
 
-        Self {
+        Ok(Self {
             client,
             path: Arc::clone(path),
             kind,
@@ -63,7 +71,7 @@ impl Maintainer {
             path_use,
             own_czxid: Zxid::ZERO,
             connection_losses: ConnectionLosses::default(),
-        }
+        })
     }
 
     /// Maintains the node until a server refuses a request or the session ends, and returns the
@@ -201,10 +209,6 @@ impl Maintainer {
     /// Gives the node `seen` the requested data, and returns its `czxid`. That is a new one if the
     /// node had to be recreated.
     async fn store(&mut self, requested: &RequestedData, seen: &Stat) -> Result<Zxid, Error> {
-        if self.may_have_other_acl(seen) {
-            return self.recreate(requested, seen).await;
-        }
-
         // A `set` must respect the node's ACL, but a handle can take over a read-only node.
         let is_set = self.status.has_pending_set()
             && matches!(self.status.state(), NodeState::Standing { .. });
@@ -220,10 +224,6 @@ impl Maintainer {
     /// Returns whether the node is ephemeral, and another handle may have created it.
     fn may_be_inherited(&self, seen: &Stat) -> bool {
         matches!(self.kind, Kind::Ephemeral(_)) && seen.czxid != self.own_czxid
-    }
-
-    fn may_have_other_acl(&self, seen: &Stat) -> bool {
-        self.may_be_inherited(seen) && self.path_use.has_mixed_acls()
     }
 
     /// Replaces the ephemeral node `seen` by one with this handle's data and ACL, unless a newer
@@ -282,10 +282,24 @@ impl Maintainer {
             if matches!(self.kind, Kind::Ttl(_)) { KeptBy::Caller } else { KeptBy::Anchor };
         allow_data(client, path, seen, kept_by).await?;
 
-        let queue_write = || client.set_data(path, &requested.data, seen.version);
-        match self.path_use.write(self.status.has_pending_set(), queue_write) {
-            Some(write) => self.track_write(requested, Some(seen), write).await.map(drop),
-            None => Ok(()),
+        let mut denials = Denials::default();
+        let mut latest = *seen;
+        loop {
+            let queue_write = || client.set_data(path, &requested.data, seen.version);
+            let write = self.path_use.write(self.status.has_pending_set(), queue_write);
+            let Some(write) = write else { return Ok(()) };
+            let Err(error) = self.track_write(requested, Some(seen), write).await else {
+                return Ok(());
+            };
+
+            if !denials.should_retry(client, path, &latest, kept_by, &error).await? {
+                return Err(error);
+            }
+            (_, latest) = client.retry_idempotent(|| client.get_acl(path)).await?;
+            if latest.czxid != seen.czxid {
+                // The caller has checked only the node `seen`, and has to read the new one.
+                return Err(Error::new(ErrorKind::NoNode, "set_data", Outcome::Rejected));
+            }
         }
     }
 
@@ -413,9 +427,7 @@ impl Maintainer {
         }
 
         // Writing the same data again would notify all clients that watch the node, for no reason.
-        if current_data.is_some_and(|data| data == *requested.data)
-            && !self.may_have_other_acl(&stat)
-        {
+        if current_data.is_some_and(|data| data == *requested.data) {
             return Ok(Some(stat.czxid));
         }
 

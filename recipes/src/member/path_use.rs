@@ -13,6 +13,7 @@ use znode::{Acl, Client};
 
 use super::node_status::NodeStatus;
 use super::upkeep::Lifetime;
+use crate::error::RecipeError;
 use crate::support::observed::Observed;
 
 /// The number of the next handle. Handles keep their order in all sessions of a supervisor.
@@ -58,15 +59,17 @@ struct Table(Observed<BTreeMap<Key, Users>>);
 #[derive(Default)]
 struct Users {
     /// The handles by their numbers.
-    handles: BTreeMap<u64, Handle>,
+    handles: BTreeMap<u64, User>,
     deletions: usize,
     has_inherited_node: bool,
     /// The handle that has written last, if it was not the newest one.
     older_writer: Option<u64>,
-    /// The default ACL of the first handle.
-    first_acl: Option<Vec<Acl>>,
-    /// Whether a later handle has had another default ACL.
-    has_mixed_acls: bool,
+}
+
+struct User {
+    handle: Handle,
+    /// The ACL with which the handle creates an ephemeral node. A persistent node keeps any ACL.
+    acl: Option<Vec<Acl>>,
 }
 
 impl Handle {
@@ -85,22 +88,30 @@ impl Handle {
 }
 
 impl PathUse {
-    pub(super) fn begin(client: &Client, path: &str, lifetime: Lifetime, handle: &Handle) -> Self {
+    /// # Errors
+    /// `InvalidArgument` if another handle maintains this ephemeral node with another default ACL.
+    pub(super) fn begin(
+        client: &Client,
+        path: &str,
+        lifetime: Lifetime,
+        handle: &Handle,
+    ) -> Result<Self, RecipeError> {
         let on_server = format!("{}{path}", client.chroot().as_str().trim_end_matches('/'));
-        let key = (on_server.into(), lifetime == Lifetime::Ephemeral);
-        let path = SharedPath { table: client.session_local(), key };
+        let is_ephemeral = lifetime == Lifetime::Ephemeral;
+        let key = (on_server.into(), is_ephemeral);
+        let shared = SharedPath { table: client.session_local(), key };
 
-        let acl = client.acl_of_new_nodes();
-        path.change(|users| {
-            users.has_mixed_acls |= *users.first_acl.get_or_insert_with(|| acl.to_vec()) != acl;
-            users.handles.insert(handle.number, handle.clone());
-        });
-        Self { path, handle: handle.number }
-    }
-
-    /// Returns whether another handle may have created the node with another ACL.
-    pub(super) fn has_mixed_acls(&self) -> bool {
-        self.path.table.0.lock().get(&self.path.key).is_some_and(|users| users.has_mixed_acls)
+        let acl = is_ephemeral.then(|| client.acl_of_new_nodes().to_vec());
+        shared.change(|users| {
+            if users.handles.values().any(|user| user.handle.is_alive() && user.acl != acl) {
+                let what = "another handle maintains this ephemeral node with another default ACL; \
+                            use the same ACL, or drop that handle first";
+                return Err(RecipeError::invalid_argument(path, what));
+            }
+            users.handles.insert(handle.number, User { handle: handle.clone(), acl });
+            Ok(())
+        })?;
+        Ok(Self { path: shared, handle: handle.number })
     }
 
     /// Waits until handles that were dropped or removed can send no further request.
@@ -131,8 +142,9 @@ impl PathUse {
     pub(super) fn leave(&self, may_own_node: bool) -> Option<Deletion> {
         let (_, is_ephemeral) = self.path.key;
         let has_inherited_node = self.path.change(|users| {
-            users.handles.remove(&self.handle)?;
-            if users.handles.is_empty() {
+            let User { acl, .. } = users.handles.remove(&self.handle)?;
+            // A handle with another ACL has begun after this one's drop, and needs a new node.
+            if users.handles.values().all(|user| user.acl != acl) {
                 users.deletions += 1;
                 return Some(std::mem::take(&mut users.has_inherited_node));
             }
@@ -189,10 +201,10 @@ impl Default for Table {
 
 impl Users {
     fn newest(&self) -> Option<&Handle> {
-        self.handles.values().rfind(|handle| handle.is_alive())
+        self.handles.values().map(|user| &user.handle).rfind(|handle| handle.is_alive())
     }
 
     fn is_settled(&self) -> bool {
-        self.deletions == 0 && self.handles.values().all(Handle::is_alive)
+        self.deletions == 0 && self.handles.values().all(|user| user.handle.is_alive())
     }
 }

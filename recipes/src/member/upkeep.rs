@@ -45,7 +45,8 @@ pub(super) enum Lifetime {
 
 impl NodeSpec {
     pub(crate) const EPHEMERAL: Self = Self::new(Lifetime::Ephemeral);
-    pub(crate) const PERSISTENT: Self = Self::new(Lifetime::Persistent);
+    pub(crate) const PERSISTENT: Self =
+        Self::new(Lifetime::Persistent).with_parents(Parents::Persistent);
 
     pub(super) const fn with_ttl(ttl: Duration) -> Self {
         Self::new(Lifetime::Ttl(ttl))
@@ -112,14 +113,17 @@ impl Upkeep {
     }
 
     /// Maintains the node until the handle requests its removal, or until the maintenance fails.
+    ///
+    /// # Errors
+    /// As [`PathUse::begin`](super::path_use::PathUse::begin).
     pub(super) fn run(
         self,
         remove_rx: oneshot::Receiver<()>,
-    ) -> impl Future<Output = Result<(), RecipeError>> {
+    ) -> Result<impl Future<Output = Result<(), RecipeError>>, RecipeError> {
         // This comes before the first poll, because the caller may drop a previous handle at once.
         // That one then leaves its node to this one.
-        let maintainer = self.maintainer(self.sessions.client());
-        self.run_sessions(maintainer, remove_rx)
+        let maintainer = self.maintainer(self.sessions.client())?;
+        Ok(self.run_sessions(maintainer, remove_rx))
     }
 
     async fn run_sessions(
@@ -159,14 +163,20 @@ impl Upkeep {
             if let Err(error) = result {
                 // First, so that a handle that replaces this one does not count it.
                 drop(maintainer);
-                self.log_failure(&error);
-                self.handle.status.report(NodeState::Failed(error.clone()));
-                return Err(error);
+                return Err(self.fail(error));
             }
 
             maintainer.move_on();
-            maintainer = self.maintainer(self.sessions.client());
+            maintainer =
+                self.maintainer(self.sessions.client()).map_err(|error| self.fail(error))?;
         }
+    }
+
+    /// Reports the error that ends the maintenance, and returns it.
+    fn fail(&self, error: RecipeError) -> RecipeError {
+        self.log_failure(&error);
+        self.handle.status.report(NodeState::Failed(error.clone()));
+        error
     }
 
     /// Remembers the current session as a possible owner of the node.
@@ -183,7 +193,7 @@ impl Upkeep {
     }
 
     /// Returns a maintainer for the node in the session of `client`.
-    fn maintainer(&self, client: &Client) -> Maintainer {
+    fn maintainer(&self, client: &Client) -> Result<Maintainer, RecipeError> {
         Maintainer::new(self.spec.writing_client(client), &self.path, self.spec, &self.handle)
     }
 
@@ -265,7 +275,13 @@ impl Upkeep {
     /// Deletes the node. If the session ends before that, continues in the next session.
     async fn remove(&self, maintainer: Maintainer) -> Result<(), RecipeError> {
         let removal = &Removal::new(&self.session_ids);
-        let remove_in_next_session = |client| self.maintainer(&client).remove(removal);
+        let remove_in_next_session = |client| async move {
+            match self.maintainer(&client) {
+                Ok(maintainer) => maintainer.remove(removal).await,
+                // Another handle has the path in that session, so the node is left to it.
+                Err(_) => Ok(()),
+            }
+        };
         self.sessions
             .clone()
             .delete_in_time(maintainer.remove(removal), remove_in_next_session)

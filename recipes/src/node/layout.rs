@@ -32,7 +32,7 @@ use std::sync::Arc;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 #[non_exhaustive]
 pub enum Layout {
-    /// Names the nodes of a lock `_c_<uuid>-lock-<number>`. Missing parents are created as
+    /// Names the nodes of a lock `_c_<uuid>-lock-<number>`. Its missing parents are created as
     /// containers.
     #[default]
     Curator,

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use tracing::Instrument;
-use znode::__private::{ClientInternals, KeptBy, Resends, allow_data, with_container_mode};
-use znode::{Client, CreateMode, Error, ErrorKind, Op, Outcome, Parents};
+use znode::__private::{ClientInternals, Denials, KeptBy, Resends, allow_data, ensure_parent};
+use znode::{CreateMode, Error, ErrorKind, Op, Outcome, Parents};
 
 use super::session_shards::SessionShards;
 use super::shards::shard_name;
@@ -136,11 +136,12 @@ impl SessionShards {
         let client = self.paths.client.without_compression();
         let path = self.path();
         let mut resends = Resends::new();
+        let mut denials = Denials::default();
         loop {
             let (data, stat) = match client.retry_idempotent(|| client.get_data(path)).await {
                 // If the root is missing, that is the chroot, which no recipe creates.
                 Err(error) if error.kind() == ErrorKind::NoNode && path != "/" => {
-                    let created = create_writable_container(&client, path).await;
+                    let created = ensure_parent(&client, path, Parents::Persistent).await;
                     created.map_err(|error| self.paths.failed(error))?;
                     continue;
                 }
@@ -154,8 +155,10 @@ impl SessionShards {
             }
 
             // Another recipe may have created the node. Curator would take an anchor for a shard.
-            let allowed = allow_data(&client, path, &stat, KeptBy::Caller).await;
-            allowed.map_err(|error| self.paths.failed(error))?;
+            match allow_data(&client, path, &stat, KeptBy::Caller).await {
+                Err(error) if error.kind() == ErrorKind::NoNode => continue,
+                allowed => allowed.map_err(|error| self.paths.failed(error))?,
+            }
 
             let shard = self.shard_path(&shard_name(&client.guid()));
             let created = client.multi([
@@ -166,6 +169,10 @@ impl SessionShards {
 
             // The parent was written or deleted since it was read.
             if matches!(error.kind(), ErrorKind::BadVersion | ErrorKind::NoNode) {
+                continue;
+            }
+            let retries = denials.should_retry(&client, path, &stat, KeptBy::Caller, &error).await;
+            if retries.map_err(|error| self.paths.failed(error))? {
                 continue;
             }
             resends.pause(&client, error).await.map_err(|error| self.paths.failed(error))?;
@@ -220,15 +227,5 @@ impl SessionShards {
 impl Drop for Room<'_> {
     fn drop(&mut self) {
         self.queue.state().shards.end_put(&self.shard, self.reserved, self.added);
-    }
-}
-
-/// Creates the parent of the shards, unless it exists. Each client that creates the first shard
-/// writes this node, so it must not refuse data as other containers of recipes do.
-async fn create_writable_container(client: &Client, path: &str) -> Result<(), Error> {
-    let create = |mode| client.create_with_parents(path, "", mode, Parents::Container);
-    match client.retry_idempotent(|| with_container_mode(client, create)).await {
-        Err(error) if error.kind() != ErrorKind::NodeExists => Err(error),
-        _ => Ok(()),
     }
 }

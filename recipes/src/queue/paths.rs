@@ -108,7 +108,7 @@ impl QueuePaths {
         let client = &self.client;
         for path in [&self.path, &self.claims] {
             let created = client.retry_idempotent(|| {
-                client.create_with_parents(path, "", CreateMode::Persistent, Parents::Container)
+                client.create_with_parents(path, "", CreateMode::Persistent, Parents::Persistent)
             });
             if let Err(error) = created.await
                 && error.kind() != ErrorKind::NodeExists

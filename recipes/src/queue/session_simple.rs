@@ -260,7 +260,7 @@ impl Drop for RelistOnDrop<'_> {
 async fn create_nodes(paths: QueuePaths, parents: Parents) -> Result<(), RecipeError> {
     // The two nodes are siblings, so the first one creates their ancestors. The queue's node is
     // persistent: in a recreated container, the names of the items would begin again.
-    for (path, parents) in [(&paths.claims, parents), (&paths.path, Parents::Persistent)] {
+    for (path, parents) in [(&paths.path, Parents::Persistent), (&paths.claims, parents)] {
         let created = ensure_parent(&paths.client, path, parents).await;
         created.map_err(|error| paths.failed(error))?;
     }

@@ -67,21 +67,16 @@ fn policy() -> RetryPolicy {
     RetryPolicy::exponential(BACKOFF_MIN, BACKOFF_MAX).at_once(IMMEDIATE_RETRIES)
 }
 
-/// Creates the missing parent of a node, and all missing nodes above the parent.
+/// Creates the missing parent of a persistent node, and all missing nodes above the parent.
 ///
 /// # Errors
 /// Returns `missing`, the error of the node's creation, if the parent is the root. In this case the
 /// chroot of the client does not exist, and the user has to create it. Also returns the errors of
 /// [`Client::ensure_path`].
-pub(crate) async fn make_parent(
-    client: &Client,
-    path: &str,
-    parents: Parents,
-    missing: Error,
-) -> Result<(), Error> {
+pub(crate) async fn make_parent(client: &Client, path: &str, missing: Error) -> Result<(), Error> {
     match znode::path::parent(path) {
         None | Some("/") => Err(missing),
-        Some(parent) => ensure_parent(client, parent, parents).await,
+        Some(parent) => ensure_parent(client, parent, Parents::Persistent).await,
     }
 }
 

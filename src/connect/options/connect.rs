@@ -257,6 +257,7 @@ impl ConnectOptions {
         shared.fail_fast = self.fail_fast;
         shared.purpose = self.purpose;
         shared.warnings = Arc::clone(&self.warnings);
+        shared.creates_open_nodes = Arc::clone(&self.creates_open_nodes);
         // A certificate or a login adds an identity whose name only the server knows.
         if (is_secure && self.may_have_certificate()) || self.sasl.is_some() {
             shared.locals.get::<Identities>().add_unnamed();

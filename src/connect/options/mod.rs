@@ -21,7 +21,7 @@ pub(crate) mod background;
 mod replace;
 
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use crate::client::session_ticket::SessionTicket;
@@ -102,6 +102,8 @@ pub struct ConnectOptions {
     session_file: Option<Arc<SessionFile>>,
     pub(crate) auth: Vec<(String, Secret)>,
     default_acl: DefaultAcl,
+    /// Shared by the sessions of one supervisor; see `Shared::creates_open_nodes`.
+    creates_open_nodes: Arc<OnceLock<bool>>,
     limits: Limits,
     hosts: Hosts,
     sasl: Option<Arc<dyn SaslMechanism>>,

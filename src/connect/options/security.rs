@@ -1,6 +1,6 @@
 //! The options for logins, for the default ACL and for TLS.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use super::ConnectOptions;
 use crate::error::Error;
@@ -8,7 +8,7 @@ use crate::hosts::connect_string::{ConnectString, Scheme};
 #[cfg(feature = "__tls")]
 use crate::io::tls::TlsOptions;
 use crate::sasl::SaslMechanism;
-use crate::types::acl::Acl;
+use crate::types::acl::{Acl, InvalidAcl};
 use crate::types::default_acl::DefaultAcl;
 use crate::types::secret::Secret;
 
@@ -40,7 +40,7 @@ impl ConnectOptions {
     /// ```
     #[doc(alias = "aclProvider")]
     pub fn default_acl(mut self, acl: Vec<Acl>) -> Self {
-        self.default_acl = DefaultAcl::Chosen(acl.into());
+        self.default_acl = DefaultAcl::new(acl);
         self
     }
 
@@ -92,23 +92,25 @@ impl ConnectOptions {
         self
     }
 
-    /// Makes a client with a login refuse new nodes until the application chooses their ACL. This
-    /// is decided only once, because a supervisor's later sessions also get the identities of
-    /// `add_auth`, which must not stop running recipes.
+    /// Makes a client with a login refuse new nodes until the application chooses their ACL. Open
+    /// nodes would expose its data, and private ones would lock other identities out of recipes.
     ///
     /// # Errors
     /// `InvalidAcl` if these options create a chroot, and have no ACL for it.
     pub(super) fn demand_default_acl(&mut self, ensemble: &ConnectString) -> Result<(), Error> {
-        if self.has_login(ensemble) && self.default_acl.chosen().is_none() {
-            self.default_acl = DefaultAcl::Missing;
-        }
+        let has_login = self.has_login(ensemble);
+        // A resumed session may have created open nodes, whose recipes an `add_auth` must not stop.
+        let is_decided = has_login || self.resume.is_some();
+        self.creates_open_nodes =
+            Arc::new(if is_decided { OnceLock::from(!has_login) } else { OnceLock::new() });
 
         let chroot = ensemble.chroot();
         if self.create_chroot
             && !chroot.is_root()
-            && let Err(invalid) = self.default_acl.for_new_node()
+            && has_login
+            && self.default_acl.chosen().is_none()
         {
-            let error = Error::invalid_acl("create_chroot", invalid);
+            let error = Error::invalid_acl("create_chroot", InvalidAcl::NotChosen);
             return Err(error.with_path(Some(chroot.as_str())));
         }
         Ok(())

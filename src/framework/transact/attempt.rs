@@ -36,8 +36,8 @@ pub(super) struct Attempt {
     /// The data that was read from nodes with the version -1, whose [check](Self::checks) is a
     /// write.
     overflowed: BTreeMap<String, Option<Bytes>>,
-    /// The nodes that had never had data when they were read. They may be containers.
-    blank: BTreeMap<String, Stat>,
+    /// The metadata of the nodes that were read, which shows whether they may be containers.
+    stats: BTreeMap<String, Stat>,
     writes: Vec<(String, Write)>,
     /// Paths at which no node may exist, and for which no write creates one.
     absent: BTreeSet<String>,
@@ -133,8 +133,8 @@ impl Attempt {
     /// means that the node does not exist.
     pub(super) fn record_stat(&mut self, path: &str, stat: Option<&Stat>) {
         self.read.entry(path.to_owned()).or_insert(stat.map(NodeState::from));
-        if let Some(stat) = stat.filter(|stat| is_blank(stat)) {
-            self.blank.insert(path.to_owned(), *stat);
+        if let Some(stat) = stat {
+            self.stats.entry(path.to_owned()).or_insert(*stat);
         }
     }
 
@@ -226,7 +226,7 @@ impl Attempt {
     pub(super) fn blank_nodes_to_write(&self) -> Vec<(String, Stat)> {
         let mut nodes = BTreeMap::new();
         for (path, write) in self.writes_in_place() {
-            if let Some(stat) = self.blank.get(path) {
+            if let Some(stat) = self.stats.get(path).filter(|stat| is_blank(stat)) {
                 let (_, is_only_set) = nodes.entry(path).or_insert((*stat, true));
                 *is_only_set &= matches!(write, Write::Set(_));
             }
@@ -234,6 +234,13 @@ impl Attempt {
 
         nodes.retain(|_, (_, is_only_set)| *is_only_set);
         nodes.into_iter().map(|(path, (stat, _))| (path.clone(), stat)).collect()
+    }
+
+    /// Returns the metadata that was read of a node whose data the commit writes.
+    pub(super) fn stat_of_written(&self, path: &str) -> Option<&Stat> {
+        let mut writes = self.writes.iter().filter(|(written, _)| written == path);
+        let is_set = matches!(writes.next(), Some((_, Write::Set(_))));
+        self.stats.get(path).filter(|_| is_set)
     }
 
     /// Returns the paths at which no node may exist.

@@ -6,6 +6,7 @@
 //! release, and runs these tests. Each test repeats its work for five seconds times the scale.
 
 mod barriers;
+mod containers;
 mod counters;
 mod discovery;
 mod downgrades;

@@ -74,6 +74,7 @@ async fn publishing_the_same_settings_gives_them_the_new_default_acl() {
     let fixture = Fixture::start().await;
     let (owner, member) = (fixture.connect().await, fixture.connect().await);
     soon(owner.add_auth("digest", "owner:secret")).await.unwrap();
+    let owner = owner.with_default_acl(vec![Acl::open()]);
     let private = owner.with_default_acl(vec![Acl::creator_all()]);
     publish(&owner, "first").await;
 

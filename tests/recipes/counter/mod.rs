@@ -82,7 +82,7 @@ async fn counters_are_stored_as_in_curator_and_kazoo() {
     assert_eq!(&data[..], b"-17");
     if let Some(is_container) = fixture.is_container("/texts").await {
         assert!(!is_container, "kazoo does not create a deleted parent again");
-        assert_eq!(fixture.is_container("/counters").await, Some(true));
+        assert_eq!(fixture.is_container("/counters").await, Some(false));
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use znode::proto::OpCode;
 use znode::{Acl, Client, ConnectOptions, Perms, Supervisor, Version, Zxid};
-use znode_recipes::{Group, PersistentNode, TtlNode};
+use znode_recipes::{Group, PersistentNode, RecipeErrorKind, TtlNode};
 
 use super::{GROUP, KINDS, NODE, created_after, ephemeral};
 use crate::fixture::{CUTS, Fixture, delete, soon};
@@ -232,23 +232,24 @@ async fn data_of_a_persistent_node_outlasts_the_handle_that_has_set_it() {
 #[tokio::test(start_paused = true)]
 async fn data_of_a_handle_is_stored_only_under_its_own_acl() {
     let acl = vec![Acl::new(Perms::READ | Perms::WRITE, "world", "anyone").unwrap()];
-    for (data, is_dropped_first) in [("open", false), ("secret", false), ("secret", true)] {
+    for data in ["open", "secret"] {
         let race = Race::start().await;
         let old = created(ephemeral(&race.client, "open")).await;
-        let old = (!is_dropped_first).then_some(old);
-
         let restricted = race.client.with_default_acl(acl.clone());
+        let refused = PersistentNode::ephemeral(&restricted, NODE, data).unwrap_err();
+        assert_eq!(refused.kind(), RecipeErrorKind::InvalidArgument);
+        soon(old.set("draining")).await.unwrap();
+        assert_eq!(read(&race.other).await.unwrap().0, "draining");
+
+        // The task of the dropped handle has not ended yet.
+        drop(old);
         let new = created(ephemeral(&restricted, data)).await;
         let czxid = new.until_created().await.unwrap();
-        soon(new.set("later")).await.unwrap();
-        assert_eq!(read(&race.other).await, Some(("later".into(), czxid)));
+        assert_eq!(read(&race.other).await, Some((data.into(), czxid)));
         assert_eq!(race.other.get_acl(NODE).await.unwrap().0, acl);
         assert_eq!(race.wire.count(OpCode::SetData), 1);
 
         drop(new);
-        let left = read(&race.other).await.map(|(data, _)| data);
-        assert_eq!(left.as_deref(), old.as_ref().map(|_| "open"));
-        drop(old);
         assert_eq!(read(&race.other).await, None);
     }
 }

@@ -59,6 +59,4 @@ async fn container_of_another_library_is_replaced_by_the_only_node_that_stays() 
     until_containers_are_deleted().await;
     assert_eq!(client.get_children("/queues").await.unwrap(), ["jobs"]);
     client.delete(JOBS, Version::ANY).await.unwrap();
-    until_containers_are_deleted().await;
-    assert!(client.exists("/queues").await.unwrap().is_none());
 }

@@ -152,13 +152,10 @@ async fn the_nodes_of_queues_are_not_containers() {
     soon(queue(&client).put("hi")).await.unwrap();
     let elsewhere = queue(&client).with_claims("/elsewhere");
     soon(next(&elsewhere).await.ack()).await.unwrap();
-    for path in [QUEUE, CLAIMS, "/elsewhere"] {
+    for path in [QUEUE, CLAIMS, "/elsewhere", "/queues"] {
         if let Some(is_container) = fixture.is_container(path).await {
             assert!(!is_container, "{path}");
         }
-    }
-    if let Some(is_container) = fixture.is_container("/queues").await {
-        assert!(is_container, "the parent is deleted after its last queue");
     }
 }
 

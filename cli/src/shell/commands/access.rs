@@ -13,7 +13,7 @@ use crate::shell::answer::Answer;
 use crate::shell::arguments::Arguments;
 use crate::shell::error::CommandError;
 use crate::shell::text::one_line;
-use crate::values::typed_acl_entry;
+use crate::values::{check_typed_acl, typed_acl_entry};
 
 pub(super) async fn authenticate(
     client: &Client,
@@ -83,7 +83,8 @@ pub(super) fn parse_acl(text: &str) -> Result<Vec<Acl>, String> {
             _ => entries.push(part.to_owned()),
         }
     }
-    entries.iter().map(|entry| parse_entry(entry)).collect()
+    let acl = entries.iter().map(|entry| parse_entry(entry)).collect::<Result<Vec<_>, _>>()?;
+    check_typed_acl(&acl).map(|()| acl)
 }
 
 /// Returns whether an ACL entry ends with permissions, and so is complete.

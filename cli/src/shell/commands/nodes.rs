@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use serde_json::json;
+use znode::__private::{is_anchor, refuse_anchor};
 use znode::{Client, CreateMode, ErrorKind, Op, Version};
 
 use super::access::parse_acl;
 use crate::commands::catch_up;
-use crate::inheritance::{inherited_acl, parent_of_new};
+use crate::inheritance::acl_for_create;
 use crate::shell::answer::Answer;
 use crate::shell::arguments::Arguments;
 use crate::shell::error::CommandError;
@@ -34,7 +35,7 @@ pub(super) async fn create(client: &Client, arguments: &Arguments) -> Result<Ans
     let data = arguments.find(1).unwrap_or_default();
     let acl = match arguments.find(2) {
         Some(acl) => parse_acl(acl).map_err(|problem| arguments.problem(problem))?,
-        None => inherited_acl(client, parent_of_new(path)).await?,
+        None => acl_for_create(client, path).await?,
     };
     let created = client.create_with_acl(path, data, mode, &acl).await?;
 
@@ -51,7 +52,9 @@ pub(super) async fn delete(client: &Client, arguments: &Arguments) -> Result<Ans
         Some(version) => Version(version.parse().map_err(|_| arguments.not_a_number(version))?),
         None => arguments.version()?,
     };
-    client.delete(arguments.path()?, version).await?;
+    let path = arguments.path()?;
+    refuse_anchor("delete", path)?;
+    client.delete(path, version).await?;
     Ok(Answer::done())
 }
 
@@ -70,7 +73,8 @@ pub(super) async fn delete_all(
 
 /// Deletes a node and everything below it, the deepest nodes first. Each transaction deletes this
 /// number of nodes. If a reply is lost, or if other clients change the tree in the meantime, the
-/// client chooses the transactions for the rest of the tree.
+/// client chooses the transactions for the rest of the tree. So it does for a tree with an anchor,
+/// which must not be separated from its parent.
 async fn delete_in_batches(client: &Client, path: &str, nodes: usize) -> Result<(), znode::Error> {
     catch_up(client, path).await?;
     let mut paths = Vec::new();
@@ -78,6 +82,10 @@ async fn delete_in_batches(client: &Client, path: &str, nodes: usize) -> Result<
     while let Some(node) = walk.recv().await {
         paths.push(node?.path);
     }
+    if paths.iter().any(|path| is_anchor(path)) {
+        return client.delete_all(path).await;
+    }
+
     for batch in paths.rchunks(nodes) {
         let deletions = batch.iter().rev().map(|path| Op::delete(path, Version::ANY));
         match client.multi(deletions).await {
