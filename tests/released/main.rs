@@ -140,14 +140,18 @@ async fn data_stored_by_3620c510_can_still_be_used() {
 
 #[tokio::test]
 async fn data_stored_by_0_2_0_can_still_be_used() {
-    open("0.2.0", async |client| {
-        check_since_10b30d1b(client).await;
-        check_marked_containers(client).await;
-        check_archived_decisions(client).await;
-        check_split_batch(client).await;
-        check_ttl_node(client).await;
-        check_signature(client).await;
-        check_tree(client, include_str!("stored/0.2.0/tree.txt")).await;
+    open("0.2.0", check_since_0_2_0).await;
+}
+
+#[tokio::test]
+async fn data_stored_by_a577793f_can_still_be_used() {
+    open("a577793f", async |client| {
+        check_since_0_2_0(client).await;
+        // The ACL of this container has a second writer, without ADMIN.
+        let path = "/marked/two-writers";
+        client.set_data(path, "lost", Version::ANY).await.unwrap_err();
+        client.update(path, |_| "first").await.unwrap();
+        client.set_data(path, "second", Version::ANY).await.unwrap();
     })
     .await;
 }
@@ -210,6 +214,17 @@ async fn open(revision: &str, check: impl AsyncFnOnce(&Client)) {
     soon(check(&client)).await;
     client.close().await.unwrap();
     server.stop().await;
+}
+
+/// Checks what version 0.2.0 has added, besides the older formats.
+async fn check_since_0_2_0(client: &Client) {
+    check_since_10b30d1b(client).await;
+    check_marked_containers(client).await;
+    check_archived_decisions(client).await;
+    check_split_batch(client).await;
+    check_ttl_node(client).await;
+    check_signature(client).await;
+    check_tree(client, include_str!("stored/0.2.0/tree.txt")).await;
 }
 
 /// Checks checkpoints and encoded keys, besides the older formats.
