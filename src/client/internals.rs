@@ -36,6 +36,10 @@ pub trait ClientInternals {
     /// Returns the default ACL that the application has chosen, or else the open one.
     fn acl_of_new_nodes(&self) -> &[Acl];
 
+    /// Records that a background task will create nodes with the default ACL, so that a later
+    /// `add_auth` does not stop it.
+    fn retain_default_acl(&self);
+
     /// Returns the maximum number of bytes of a request.
     fn request_len_max(&self) -> usize;
 
@@ -112,6 +116,12 @@ impl ClientInternals for Client {
 
     fn session_local<T: Default + Send + Sync + 'static>(&self) -> Arc<T> {
         self.shared().locals.get()
+    }
+
+    fn retain_default_acl(&self) {
+        if self.default_acl.chosen().is_none() {
+            self.shared().creates_open_nodes.get_or_init(|| true);
+        }
     }
 
     fn acl_of_new_nodes(&self) -> &[Acl] {

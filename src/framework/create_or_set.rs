@@ -223,7 +223,7 @@ impl Client {
     /// data that a new node would hide.
     pub(super) fn check_secrecy(&self, path: &str, acl: &[Acl], stat: &Stat) -> Result<(), Error> {
         let is_public = |acl: &[Acl]| of_world(acl).intersects(Perms::READ);
-        let is_parent = is_blank(stat) && (is_marked_acl(acl) || stat.num_children > 0);
+        let is_parent = is_blank(stat) && (is_marked_acl(acl) || stat.cversion != 0);
         if !is_parent || !is_public(acl) || is_public(self.default_acl.or_open()) {
             return Ok(());
         }

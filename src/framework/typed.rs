@@ -117,12 +117,14 @@ impl<T: Serialize + DeserializeOwned> Typed<T> {
     /// application. They belong to the object at their place in the JSON, and go only with that
     /// object. If their place is no longer certain, the update is refused. That is so if `change`
     ///
-    /// - changes their array other than by appending;
-    /// - puts their object at another place, or removes it and adds another one;
-    /// - changes their enum to a variant with other fields.
+    /// - changes the elements of their array, other than by appending or by clearing it;
+    /// - puts their object unchanged at another place, or removes it and adds another one;
+    /// - changes which fields their object has, together with a string in its first field, which is
+    ///   how a tagged enum gets another variant.
     ///
-    /// An object that `change` overwrites, even by a variant with the same fields, looks like a
-    /// changed one, and keeps these keys.
+    /// JSON shows no more than that. So if `change` overwrites an object in another way, for example
+    /// by one that it has moved and edited, the new object gets the keys of its place. Give your type
+    /// a map with `#[serde(flatten)]` if these keys must follow their value.
     ///
     /// # Errors
     /// As [`Client::update`]; `InvalidData` if the data is not a `T` in JSON, if the new value

@@ -36,9 +36,7 @@ impl Client {
     /// [`replace_auth`](Self::replace_auth).
     ///
     /// This is a login, so the client must then [choose the ACL of new
-    /// nodes](crate::manual::security#permissions). But a client that has already created an open
-    /// node by default, other than a parent, or has resumed its session,
-    /// goes on creating open nodes until it chooses.
+    /// nodes](crate::manual::security#permissions), unless it already uses open nodes. So log in first.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {

@@ -115,6 +115,25 @@ async fn add_auth_is_a_login_in_all_sessions_unless_the_client_has_created_an_op
 }
 
 #[tokio::test]
+async fn add_auth_does_not_stop_a_maintained_node_that_does_not_exist_yet() {
+    let fixture = Fixture::start().await;
+    let connect = async || {
+        soon(Supervisor::connect(ConnectOptions::new(), &fixture.connect_string())).await.unwrap()
+    };
+    let (first, second) = (connect().await, connect().await);
+    let _registration = first.ephemeral("/a", "").unwrap();
+    drop(first.client().add_auth("digest", "ann:secret"));
+    let node = znode_recipes::PersistentNode::supervised(&second, "/b", "").unwrap();
+    drop(second.client().add_auth("digest", "ann:secret"));
+
+    soon(node.until_created()).await.unwrap();
+    let (stat, created) = soon(first.client().exists_watched("/a")).await.unwrap();
+    if stat.is_none() {
+        soon(created).await.unwrap();
+    }
+}
+
+#[tokio::test]
 async fn add_auth_concerns_neither_other_clients_of_the_options_nor_a_resumed_session() {
     let fixture = Fixture::start().await;
     let options = ConnectOptions::new();

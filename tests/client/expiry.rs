@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::StreamExt;
-use znode::{Client, ConnectOptions, CreateMode, Error, ErrorKind, EventType, Outcome};
+use znode::{Acl, Client, ConnectOptions, CreateMode, Error, ErrorKind, EventType, Outcome};
 use znode::{SessionTicket, State};
 
 use crate::fixture::{Fixture, SHORT, expire, reach, soon};
@@ -96,6 +96,7 @@ async fn all_operations_fail_after_the_session_has_expired() {
 }
 
 async fn every_operation(client: &Client) -> Vec<Error> {
+    let client = client.with_default_acl(vec![Acl::open()]);
     let open = [znode::Acl::open()];
     let errors = [
         soon(client.create("/a", "", PERSISTENT)).await.err(),

@@ -604,6 +604,7 @@ async fn private_client_stores_no_secret_in_the_public_parent_of_a_counter() {
     let fixture = Fixture::start().await;
     let client = fixture.connect().await;
     soon(Counter::<i64>::new(&client, LOCK).add(1)).await.unwrap();
+    soon(client.delete_all(LOCK)).await.unwrap();
     soon(client.add_auth("digest", "ada:secret")).await.unwrap();
 
     let private = client.with_default_acl(vec![Acl::creator_all()]);
