@@ -97,7 +97,7 @@ async fn all_operations_fail_after_the_session_has_expired() {
 
 async fn every_operation(client: &Client) -> Vec<Error> {
     let client = client.with_default_acl(vec![Acl::open()]);
-    let open = [znode::Acl::open()];
+    let open = [Acl::open()];
     let errors = [
         soon(client.create("/a", "", PERSISTENT)).await.err(),
         soon(client.delete("/a", -1)).await.err(),
