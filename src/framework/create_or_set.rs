@@ -223,8 +223,11 @@ impl Client {
     /// data that a new node would hide.
     pub(super) fn check_secrecy(&self, path: &str, acl: &[Acl], stat: &Stat) -> Result<(), Error> {
         let is_public = |acl: &[Acl]| of_world(acl).intersects(Perms::READ);
-        let is_parent = is_blank(stat) && (is_marked_acl(acl) || stat.cversion != 0);
-        if !is_parent || !is_public(acl) || is_public(self.default_acl.or_open()) {
+        let is_marked = is_marked_acl(acl);
+        let is_parent = is_blank(stat) && (is_marked || stat.cversion != 0);
+        // Somebody has set this ACL on purpose. One change can be a take-over, which removes the marks.
+        let is_chosen = stat.aversion.0 > i32::from(!is_marked);
+        if !is_parent || is_chosen || !is_public(acl) || is_public(self.default_acl.or_open()) {
             return Ok(());
         }
 

@@ -242,6 +242,19 @@ async fn printed_acl_of_a_container_can_be_written_back_with_another_entry() {
 }
 
 #[tokio::test]
+async fn private_service_writes_a_container_to_which_an_operator_has_added_a_reader() {
+    let fixture = Fixture::start().await;
+    let mut ann = User::ann(&fixture);
+    ann.variables.push(("ZNODE_DEFAULT_ACL", "auth::cdrwa"));
+    ann.run("create /top --acl auth::cdra --acl auth::", "").await.text();
+
+    let entries = ann.run("acl get /top", "").await.text().replace('\n', " ");
+    ann.run(&format!("acl set /top {entries}world:anyone:r"), "").await.text();
+    ann.run("set --create /top order", "").await.text();
+    assert_eq!(fixture.ok(&["get", "/top"]).await, "order");
+}
+
+#[tokio::test]
 async fn anchor_is_deleted_only_with_its_parent() {
     for way in [("rm -r -y /top", ""), ("shell", "deleteall -b 1 /top")] {
         let (fixture, client) = with_container().await;
