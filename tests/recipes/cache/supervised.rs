@@ -319,7 +319,9 @@ async fn cache_replaces_its_nodes_if_the_ensemble_has_lost_its_data() {
     // would close that of the other client, because it closes its own old session.
     let client = first.connect().await.unwrap();
     let servers = Replaceable::new(&first);
-    let options = ConnectOptions::new().connector(servers.clone());
+    // The client gives up its session after twice this time, which must be within the wait below.
+    let options = ConnectOptions::new().session_timeout(Duration::from_secs(10));
+    let options = options.connector(servers.clone());
     let supervisor = Supervisor::connect(options, &first.connect_string()).await.unwrap();
     for path in [ROOT, "/cached/a", "/cached/b", "/cached/c"] {
         client.create(path, "old", CreateMode::Persistent).await.unwrap();
