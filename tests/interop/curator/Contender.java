@@ -6,6 +6,7 @@ import java.io.PrintWriter;
 import java.lang.reflect.Method;
 import java.net.Socket;
 import java.util.Random;
+import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 import org.apache.curator.framework.CuratorFramework;
 import org.apache.curator.framework.CuratorFrameworkFactory;
@@ -97,9 +98,25 @@ public final class Contender {
             LeaderLatch latch = new LeaderLatch(client, path, "jvm");
             latch.start();
             latch.await();
-            turn("alone", latch.getOurPath());
+            String node = latch.getLastPathIsLeader();
+            if (keepsNode(latch, node)) {
+                turn("alone", node);
+            } else {
+                System.out.println("Curator's latch has replaced the node with which it leads: " + node);
+            }
             latch.close();
         }
+    }
+
+    /**
+     * A latch that reconnects before it knows its node creates a second one. The callback of that create deletes the
+     * first node, even if the latch leads with it. Callbacks run in order, so this method waits for a later one.
+     */
+    private boolean keepsNode(LeaderLatch latch, String node) throws Exception {
+        CountDownLatch replied = new CountDownLatch(1);
+        client.sync().inBackground((framework, event) -> replied.countDown()).forPath(path);
+        replied.await();
+        return node.equals(latch.getOurPath());
     }
 
     /** Reports to the referee that this contender holds the lock, with its token, and that it releases it. */
