@@ -42,7 +42,7 @@ pub(super) async fn connection(
     }
 
     let (mut client_in, client_out) = client.split();
-    let (server_in, server_out) = server.split();
+    let (mut server_in, server_out) = server.split();
     let requests = async {
         if forward(&mut client_in, server_out, rules.clone(), None).await.is_err() {
             // The client learns from the other direction that the server has closed.
@@ -51,11 +51,13 @@ pub(super) async fn connection(
         Ok(())
     };
     let replies = async {
-        match forward(server_in, client_out, rules.clone(), Some(triggers)).await {
+        match forward(&mut server_in, client_out, rules.clone(), Some(triggers)).await {
             // The connection stays open until the client closes it.
             Ok(Close::Lost) => Ok(()),
             // The error ends the other direction, too.
-            Ok(Close::Delivered) | Err(_) => Err(()),
+            Ok(Close::Delivered | Close::Cut) => Err(()),
+            // The client is gone, but its last requests may still be on their way.
+            Err(_) => copy(&mut server_in, &mut sink()).await.map(drop).map_err(drop),
         }
     };
 
@@ -80,10 +82,15 @@ async fn wait_for_cut(mut rules: watch::Receiver<Rules>, initial: &Rules) -> boo
     rules.wait_for(is_cut).await.is_ok_and(|rules| rules.resets != initial.resets)
 }
 
-/// Whether the sender's close of one direction has reached the receiver.
+/// How one direction has ended.
+#[derive(Debug, PartialEq, Eq)]
 enum Close {
+    /// The sender's close has reached the receiver.
     Delivered,
+    /// The sender's close was dropped, as its data would have been.
     Lost,
+    /// A trigger has closed the connection.
+    Cut,
 }
 
 /// Forwards the data of one direction until its sender closes the connection, or until a trigger
@@ -160,7 +167,7 @@ async fn write_chunks(
             to.write_all(&forwarded).await?;
             if is_cut {
                 to.flush().await?;
-                return Err(io::ErrorKind::ConnectionAborted.into());
+                return Ok(Close::Cut);
             }
         }
     }
@@ -214,6 +221,7 @@ mod tests {
     use std::future::pending;
 
     use tokio::io::duplex;
+    use tokio::net::TcpListener;
     use tokio::time::timeout;
 
     use super::*;
@@ -233,10 +241,42 @@ mod tests {
         server.write_all(&[reply(0), reply(1)].concat()).await.unwrap();
         let forwarding = forward(from, to, rules, Some(&triggers));
         let ended = timeout(Duration::from_secs(1), forwarding).await;
-        assert!(ended.expect("the connection is still open").is_err());
+        assert_eq!(ended.expect("the connection is still open").unwrap(), Close::Cut);
         let mut received = Vec::new();
         client.read_to_end(&mut received).await.unwrap();
         assert_eq!(received, reply(0), "the first frame is the connect response");
+    }
+
+    /// Returns both ends of a TCP connection.
+    async fn socket_pair() -> (TcpStream, TcpStream) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let near = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        (near, listener.accept().await.unwrap().0)
+    }
+
+    /// The proxy writes replies all the time, and so notices at once that the client is gone.
+    #[tokio::test]
+    async fn delayed_request_arrives_although_its_client_has_exited() {
+        let latency = Duration::from_millis(100);
+        let slow = Rules { latency, bytes_per_second: Some(10_000), ..Rules::default() };
+        let (_faults, rules) = watch::channel(slow.clone());
+        let ((mut client, from_client), (to_server, mut server)) =
+            (socket_pair().await, socket_pair().await);
+
+        let exiting = async move {
+            client.read_u8().await.unwrap();
+            client.write_all(b"close").await.unwrap();
+        };
+        let serving = async move {
+            server.write_all(&reply(1).repeat(500)).await.unwrap();
+            let mut received = Vec::new();
+            server.read_to_end(&mut received).await.ok();
+            received
+        };
+        let triggers = Triggers::default();
+        let forwarding = connection(from_client, to_server, &slow, rules, &triggers);
+        let ((), received, ()) = tokio::join!(exiting, serving, forwarding);
+        assert_eq!(received, b"close");
     }
 
     /// Returns a frame with this many bytes, including its length.

@@ -112,6 +112,10 @@ struct ClientState {
     pings: usize,
     /// Whether a request or a write was counted after the last ping.
     has_worked: bool,
+    /// When the last request or write was counted.
+    worked_at: Duration,
+    /// Whether the last ping was a holder's heartbeat that came sooner than a real ping would have.
+    was_ping_early: bool,
     /// The requests that may be periodic, each with its first time and its count.
     repeated: BTreeMap<Vec<u8>, (Duration, usize)>,
 }
@@ -199,11 +203,12 @@ impl Explorer {
         }
         // A client that polls, or renews a strict guard, is idle but sends no pings.
         if counts.is_periodic(link.journal.elapsed(), request.repeatable) {
-            return self.count_ping(state, link);
+            return self.count_ping(state, link, Duration::ZERO);
         }
 
         counts.requests += 1;
         counts.has_worked = true;
+        counts.worked_at = link.journal.elapsed();
         let number = counts.requests;
         let phase = state.phase(link);
         state.sent.push(Sent {
@@ -261,29 +266,39 @@ impl Explorer {
 
         counts.writes += 1;
         counts.has_worked = true;
+        counts.worked_at = now;
         let number = counts.writes;
         self.offer(&mut state, FaultKind::OF_WRITE, link.client, number)
     }
 
-    /// Returns the fault that begins at a ping.
-    pub(super) fn ping(&self, link: &SimulatedLink) -> Option<FaultKind> {
-        self.count_ping(&mut self.lock(), link)
+    /// Returns the fault that begins at a ping. `interval` is the idle time before a real ping, if
+    /// this one is a holder's heartbeat, and otherwise zero.
+    pub(super) fn ping(&self, link: &SimulatedLink, interval: Duration) -> Option<FaultKind> {
+        self.count_ping(&mut self.lock(), link, interval)
     }
 
     /// Counts a ping, if it is the first after other work. Later ones would find the program in the
-    /// same state. Returns the fault that begins at it.
-    fn count_ping(&self, state: &mut State, link: &SimulatedLink) -> Option<FaultKind> {
+    /// same state. But a holder's first heartbeat can come while it still prepares its work, so the
+    /// first one after `interval` counts, too. Returns the fault that begins at it.
+    fn count_ping(
+        &self,
+        state: &mut State,
+        link: &SimulatedLink,
+        interval: Duration,
+    ) -> Option<FaultKind> {
         // A program that has returned cannot react, and its test may rely on the result.
         if !link.program.is_under_test || link.program.has_returned() {
             return None;
         }
 
         let counts = state.clients.entry(link.client).or_default();
-        if !counts.has_worked {
+        let is_early = link.journal.elapsed() < counts.worked_at + interval;
+        if !counts.has_worked && (is_early || !counts.was_ping_early) {
             return None;
         }
 
         counts.has_worked = false;
+        counts.was_ping_early = is_early;
         counts.pings += 1;
         let number = counts.pings;
         self.offer(state, FaultKind::OF_PING, link.client, number)

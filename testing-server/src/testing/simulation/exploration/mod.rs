@@ -80,10 +80,11 @@ const REPLAY: &str = "ZNODE_EXPLORATION_RUN";
 /// [`with_error`].
 ///
 /// The requests that open and close a session get only `lost-request`, `lost-reply`,
-/// `killed-leader` and `crash`. Only the first ping after other work gets faults. A periodic
-/// request gets them the first two times, and then counts as a ping. A read, check or `set_data` is
-/// periodic if the client has repeated the same bytes for a while, without a create, a delete or an
-/// event in between.
+/// `killed-leader` and `crash`. Only the first ping after other work gets faults. The holder of a
+/// lock sends its heartbeats sooner: they get faults the first time, and again when a ping would be
+/// due. A periodic request gets them the first two times, and then counts as a ping. A read, check
+/// or `set_data` is periodic if the client has repeated the same bytes for a while, without a
+/// create, a delete or an event in between.
 ///
 /// After ten seconds of real time, and then every ten seconds, a line on stderr shows the progress.
 /// On a terminal, the test harness does not capture it.

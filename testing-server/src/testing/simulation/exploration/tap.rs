@@ -135,7 +135,7 @@ impl Tap {
 
         let is_ping = xid == Some(Xid::PING);
         let due = match direction {
-            Direction::ToServer if is_ping => self.ping(),
+            Direction::ToServer if is_ping => self.ping(Duration::ZERO),
             Direction::ToClient if is_ping => None,
             Direction::ToServer => self.request(xid, frame),
             Direction::ToClient if xid == Some(Xid::NOTIFICATION) => self.event(frame),
@@ -158,7 +158,7 @@ impl Tap {
         }
 
         if xid.is_some() && is_heartbeat_of_holder(frame) {
-            return self.ping();
+            return self.ping(self.timeout / 3);
         }
 
         let request = read_request(xid, frame)?;
@@ -219,8 +219,8 @@ impl Tap {
     }
 
     /// Returns the fault that begins at a ping.
-    fn ping(&self) -> Option<(FaultKind, Place)> {
-        let kind = self.explorer.ping(&self.link)?;
+    fn ping(&self, interval: Duration) -> Option<(FaultKind, Place)> {
+        let kind = self.explorer.ping(&self.link, interval)?;
         Some((kind, self.place("ping")))
     }
 
