@@ -8,7 +8,7 @@ pub use crate::connect::config::{
 pub use crate::connect::options::connect::{check_secrets, server_status};
 pub use crate::connect::options::service::contender_name;
 pub use crate::error::whole_call::{may_have_changed, set_earlier_effect, with_caller_index};
-pub use crate::error::{is_parent_missing, lacks_acl, refusals, with_advice};
+pub use crate::error::{carried, carry, is_parent_missing, lacks_acl, refusals, with_advice};
 pub use crate::framework::after_sync::{find_own, find_own_sequential, read_after_sync};
 pub use crate::framework::anchors::{
     ANCHOR, Denials, KeptBy, allow_data, create_parent, is_anchor, refuse_anchor,
@@ -20,6 +20,9 @@ pub use crate::framework::parents::ensure_parent;
 pub use crate::framework::resends::Resends;
 pub use crate::framework::sequence_counter::{advance_sequence, sequence_counter};
 pub use crate::framework::sweeper::{CleanupOp, OrphanNode, Ownership};
+pub use crate::framework::transact::extension::{
+    CommitError, Extension, extend, transact_extended, transaction_client,
+};
 pub use crate::framework::witness::node::{MakeParent, Witness};
 pub use crate::framework::witness::proof::{Finding, Proof, ProofStep, Proved, write};
 pub use crate::hosts::connect_string::parse_connect_string;
@@ -37,8 +40,8 @@ pub use crate::io::{event_queue, limited_file};
 pub use crate::ops::identities::has_identity;
 pub use crate::ops::multi_read::check_permissions;
 pub use crate::ops::{
-    ChildNames, check_transaction, child_names, child_names_watched, get_nullable_data, op_len,
-    with_null_data,
+    ChildNames, as_sent_by, check_transaction, child_names, child_names_watched, get_nullable_data,
+    is_check, op_len, with_null_data,
 };
 pub use crate::types::backoff::Backoff;
 pub use crate::types::container_acl::{is_marked_acl, marked_acl, unmarked_acl};

@@ -183,6 +183,10 @@ impl fmt::Debug for Error {
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(carried) = self.source.as_ref().filter(|_| self.is_carrier) {
+            return write!(f, "{carried}");
+        }
+
         f.write_str(self.subject())?;
         if let Some(path) = &self.path {
             write!(f, " {}", QuotedPath(path))?;

@@ -69,6 +69,8 @@ pub struct Error {
     has_earlier_effect: bool,
     /// Whether the node that is missing is the parent of the node to be created.
     is_parent_missing: bool,
+    /// Whether the source is a recipe's error, which has the whole message.
+    is_carrier: bool,
     /// What the failed operation of a transaction does to its node.
     action: Option<Action>,
     hint: Option<Hint>,
@@ -237,6 +239,7 @@ impl Error {
             outcome,
             has_earlier_effect: false,
             is_parent_missing: false,
+            is_carrier: false,
             action: None,
             hint: None,
             source: None,
@@ -499,6 +502,23 @@ pub fn with_advice(error: Error, advice: impl Into<String>) -> Error {
 /// ACL of a handle never changes, so no retry can succeed.
 pub fn lacks_acl(error: &Error) -> bool {
     error.source().is_some_and(<dyn StdError>::is::<InvalidAcl>)
+}
+
+/// Wraps a recipe's error, so that [`Client::transact`](crate::Client::transact) can return it. The
+/// result has the message of `error`, and [`carried`] unwraps it.
+pub fn carry(
+    error: impl StdError + Send + Sync + 'static,
+    kind: ErrorKind,
+    path: &str,
+    outcome: Outcome,
+) -> Error {
+    let carrier = Error::new(kind, "transact", outcome).with_path(Some(path));
+    Error { is_carrier: true, ..carrier.caused_by(error) }
+}
+
+/// Returns the error that [`carry`] has wrapped.
+pub fn carried<E: StdError + 'static>(error: &Error) -> Option<&E> {
+    error.source.as_deref().filter(|_| error.is_carrier)?.downcast_ref()
 }
 
 #[cfg(test)]

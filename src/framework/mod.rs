@@ -20,6 +20,7 @@
 //! | `sweeper` | the task that deletes nodes after a refused deletion or a late write |
 //! | `update`, `watch_data`, `typed` | updates, streams of values, and values of your own types |
 //! | `transact` | transactions that are retried if other clients change what they have read |
+//! | `turns` | the lines in which a session's updates and transactions wait after a conflict |
 //! | `quota` | quotas, stored where ZooKeeper's own tools store them |
 //! | `retry_idempotent` | idempotent requests that are retried until a server has replied |
 //! | `pipeline` | many requests of one call, within the client's limits of requests |
@@ -31,7 +32,7 @@ mod watch_data;
 
 mod update;
 
-mod transact;
+pub(crate) mod transact;
 
 #[cfg(feature = "serde")]
 mod typed;
@@ -71,6 +72,7 @@ pub(crate) mod resends;
 pub(crate) mod retry;
 pub(crate) mod sequence_counter;
 pub(crate) mod sweeper;
+mod turns;
 
 pub use create_or_set::Stored;
 pub use parents::Parents;

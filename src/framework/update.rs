@@ -8,10 +8,13 @@ use bytes::Bytes;
 use super::after_sync::read_after_sync;
 use super::anchors::{Denials, KeptBy, allow_data};
 use super::retry::RetryPolicy;
+use super::turns::Turn;
 use crate::client::Client;
 use crate::error::{Error, ErrorKind};
 use crate::ops::{Op, OpResult};
 use crate::proto::{Stat, Version};
+
+const NAME: &str = "update";
 
 /// The maximum number of attempts of one update. An attempt fails only if another client has
 /// written, so the clients together always make progress.
@@ -29,8 +32,9 @@ impl Client {
     /// conflict on, it backs off before each attempt, for a fraction of a second. So if other
     /// clients write the node almost constantly, the call can take seconds.
     ///
-    /// If many tasks change one node, [let them take
-    /// turns](crate::manual::transactions#change-a-node-that-others-change-too) at a local mutex.
+    /// After a conflict, the calls of one session for that node take turns, so that they do not
+    /// make each other retry. Each turn takes two round trips. A call whose future is not polled
+    /// delays the others by a second.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
@@ -71,6 +75,7 @@ impl Client {
         path: &str,
         mut change: impl FnMut(&Bytes) -> Result<D, Error>,
     ) -> Result<Stat, Error> {
+        let mut turn = Turn::take_if_contended(self, NAME, path).await?;
         let mut read = self.retry_idempotent(|| self.get_data(path)).await;
         let mut is_synced = false;
         let policy = RetryPolicy::exponential(BACKOFF_MIN, BACKOFF_MAX);
@@ -89,6 +94,7 @@ impl Client {
 
                     // Another client has written first, or the node may have been replaced.
                     if matches!(error.kind(), ErrorKind::BadVersion | ErrorKind::NoNode) {
+                        Turn::take(&mut turn, self, NAME, path).await?;
                         conflicts.pause(self, error).await?;
                     } else if !denials
                         .should_retry(self, path, &stat, KeptBy::Anchor, &error)

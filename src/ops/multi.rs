@@ -2,11 +2,14 @@
 
 pub(crate) mod size;
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 
 use super::create::{Created, acl_records, op_code, validate_create};
 use super::identities::Identities;
 use crate::client::Client;
+use crate::client::compression::Compression;
 use crate::client::reply::{Call, Reply};
 use crate::error::with_advice;
 use crate::error::{Action, Error};
@@ -46,10 +49,19 @@ pub struct Op {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Verb {
-    Create { data: Option<Bytes>, mode: CreateMode, acl: Option<Vec<Acl>> },
+    Create { data: Data, mode: CreateMode, acl: Option<Vec<Acl>> },
     Delete { version: Version },
-    SetData { data: Option<Bytes>, version: Version },
+    SetData { data: Data, version: Version },
     Check { version: Version },
+}
+
+/// The data that an operation writes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Data {
+    /// `None` is Java's `null`.
+    bytes: Option<Bytes>,
+    /// `None` for the compression of the client that sends the operation.
+    compression: Option<Compression>,
 }
 
 /// The result of one operation of a transaction; see [`multi`](Client::multi).
@@ -85,7 +97,7 @@ impl Op {
     /// Returns an operation that creates a node with the default ACL of the client; see
     /// [`Client::create`].
     pub fn create(path: impl Into<String>, data: impl AsRef<[u8]>, mode: CreateMode) -> Self {
-        let data = Some(Bytes::copy_from_slice(data.as_ref()));
+        let data = Data::new(data.as_ref());
         Self { path: path.into(), verb: Verb::Create { data, mode, acl: None } }
     }
 
@@ -96,7 +108,7 @@ impl Op {
         mode: CreateMode,
         acl: &[Acl],
     ) -> Self {
-        let data = Some(Bytes::copy_from_slice(data.as_ref()));
+        let data = Data::new(data.as_ref());
         let acl = Some(acl.to_vec());
         Self { path: path.into(), verb: Verb::Create { data, mode, acl } }
     }
@@ -112,7 +124,7 @@ impl Op {
         data: impl AsRef<[u8]>,
         version: impl Into<Version>,
     ) -> Self {
-        let data = Some(Bytes::copy_from_slice(data.as_ref()));
+        let data = Data::new(data.as_ref());
         Self { path: path.into(), verb: Verb::SetData { data, version: version.into() } }
     }
 
@@ -137,6 +149,12 @@ impl Op {
     }
 }
 
+impl Data {
+    fn new(bytes: &[u8]) -> Self {
+        Self { bytes: Some(Bytes::copy_from_slice(bytes)), compression: None }
+    }
+}
+
 impl Verb {
     fn action(&self) -> Action {
         match self {
@@ -148,11 +166,17 @@ impl Verb {
         }
     }
 
-    fn data(&self) -> Option<&[u8]> {
+    fn data(&self) -> Option<&Data> {
         match self {
-            Self::Create { data, .. } | Self::SetData { data, .. } => data.as_deref(),
+            Self::Create { data, .. } | Self::SetData { data, .. } => Some(data),
             Self::Delete { .. } | Self::Check { .. } => None,
         }
+    }
+
+    /// Returns the data as it is stored if `client` sends the operation.
+    fn stored_data(&self, client: &Client) -> Option<Cow<'_, [u8]>> {
+        let Data { bytes, compression } = self.data()?;
+        Some(compression.unwrap_or(client.compression).encode(bytes.as_ref()?))
     }
 
     fn validate(&self, path: &str, client: &Client) -> Result<(), Error> {
@@ -248,7 +272,7 @@ impl Client {
             Verb::Delete { .. } => self.chroot.full_to_delete(path),
             Verb::SetData { .. } | Verb::Check { .. } => self.chroot.full(path),
         };
-        let data = verb.data().map(|data| self.compression.encode(data));
+        let data = verb.stored_data(self);
         let data = data.as_deref();
 
         let multi_op = match verb {
@@ -338,7 +362,27 @@ fn op_result(call: &Call, result: MultiResult<'_>) -> Result<OpResult, Error> {
 #[must_use]
 pub fn with_null_data(mut op: Op) -> Op {
     if let Verb::Create { data, .. } | Verb::SetData { data, .. } = &mut op.verb {
-        *data = None;
+        data.bytes = None;
     }
     op
+}
+
+/// Gives an operation the ACL and the compression of `client`, so that it writes the same node if
+/// another client sends it.
+///
+/// # Errors
+/// `InvalidAcl` if the operation creates a node, and `client` has yet to choose an ACL.
+pub fn as_sent_by(client: &Client, mut op: Op) -> Result<Op, Error> {
+    if let Verb::Create { acl: acl @ None, .. } = &mut op.verb {
+        *acl = Some(client.acl_for_new_node(NAME, &op.path)?.to_vec());
+    }
+    if let Verb::Create { data, .. } | Verb::SetData { data, .. } = &mut op.verb {
+        data.compression = Some(client.compression);
+    }
+    Ok(op)
+}
+
+/// Returns whether an operation changes nothing.
+pub fn is_check(op: &Op) -> bool {
+    matches!(op.verb, Verb::Check { .. })
 }

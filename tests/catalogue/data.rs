@@ -106,6 +106,30 @@ pub(super) async fn queue_worker(client: Client, path: String) -> Begun {
     keep((queue, total))
 }
 
+/// A transaction replaces an item by its successor, writes a record and counts, all of it once.
+pub(super) async fn pipeline(client: Client, path: String) -> Begun {
+    let queue = Queue::new(&client, &path);
+    let total = Counter::<i64>::new(&client, format!("{path}-two"));
+    let record = format!("{path}-name");
+    let before = total.get().await?;
+    queue.put("order").await?;
+
+    let booking = queue.take().await?.ack_in_transaction(async |tx| {
+        let booked = [&tx.get(&record).await?.unwrap_or_default()[..], b"|"].concat();
+        tx.set(&record, &booked);
+        total.add_in(&tx, 2).await?;
+        queue.put_in(&tx, "parcel").await?;
+        Ok(booked)
+    });
+    let booked = booking.await?;
+
+    assert_eq!(client.retry_idempotent(|| client.get_data(&record)).await?.0, booked);
+    assert_eq!((total.get().await?, queue.item_count().await?), (before + 2, 1));
+    queue.take().await?.ack().await?;
+    client.delete_guaranteed(&record).await?;
+    keep((queue, total))
+}
+
 pub(super) async fn simple_queue(client: Client, path: String) -> Begun {
     let queue = SimpleQueue::new(&client, path);
     let (item, _) = tokio::try_join!(queue.take_timeout(GUARD), queue.put("x"))?;

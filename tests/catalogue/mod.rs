@@ -89,6 +89,7 @@ pub const USES: &[Use] = uses![
     data::queue of "Queue" since 4,
     data::queue_attempts of "Queue" since 4,
     data::queue_worker of "Queue" since 4,
+    data::pipeline of "Queue" since 4,
     data::simple_queue of "SimpleQueue" since 4,
     data::sharded_queue of "ShardedQueue" since 4,
     data::cache of "Cache" since 6,

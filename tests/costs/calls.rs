@@ -6,6 +6,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use futures::TryStreamExt;
+use futures::future::try_join_all;
 use tokio::time::sleep;
 use znode::{Client, Parents, Version};
 use znode_recipes::{
@@ -101,6 +102,34 @@ fn lock_on_a_new_path_costs_what_the_manual_says() {
 }
 
 #[test]
+fn transaction_takes_a_round_trip_for_each_step_of_its_reads_and_one_for_its_commit() {
+    let open = |client: &Client| {
+        let lock = Mutex::new(client, "/home/lock");
+        let total = Counter::<i64>::new(client, "/home/total");
+        (Queue::new(client, PATH), Queue::new(client, "/home/next"), total, lock)
+    };
+    Table::default().check("Delivery", open, async |calls, (orders, next, total, lock)| {
+        let guard = lock.lock().await.unwrap();
+        for (name, records) in [
+            ("`ack_in_transaction` without reads", &[][..]),
+            ("with one step of two reads", &["/home/a", "/home/b"]),
+        ] {
+            orders.put("order").await.unwrap();
+            let booking = orders.take().await.unwrap().ack_in_transaction(async |tx| {
+                guard.client().check_in(&tx)?;
+                try_join_all(records.iter().map(|record| tx.get(record))).await?;
+                for record in records {
+                    tx.set(record, "booked");
+                }
+                total.add_in(&tx, 1).await?;
+                next.put_in(&tx, "parcel").await
+            });
+            calls.count(name, booking).await;
+        }
+    });
+}
+
+#[test]
 fn calls_of_each_recipe_cost_what_the_manual_says() {
     let mut table = Table::default();
     check_locks(&mut table);
@@ -132,6 +161,12 @@ fn check_locks(table: &mut Table) {
         calls
             .count("a write", async { guard.client().set_data("/home", "", Version::ANY).await })
             .await;
+        let writer = guard.client();
+        let copying = writer.transact(async |tx| {
+            tx.set("/home", tx.get("/home").await?.unwrap_or_default());
+            Ok(())
+        });
+        calls.count("`transact` with one step of reads", copying).await;
     });
     table.check(
         "ReadWriteLock",

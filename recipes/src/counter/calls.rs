@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use tracing::Span;
 use znode::Op;
 
+use super::offer::Offer;
 use crate::error::RecipeError;
 use crate::support::runtime::Runtime;
 
@@ -43,6 +44,8 @@ pub(super) enum Change {
     /// Shares its write with the additions directly before and behind it. The transaction of the
     /// write also has these operations.
     Addition(Function, Vec<Op>),
+    /// An addition that a transaction sends itself, with the operations that the task offers.
+    Offered(Function, mpsc::UnboundedSender<Offer>),
     Update(Function),
     /// Its data does not depend on the old data, so it can be written without a condition.
     Replacement(Function),
@@ -109,8 +112,15 @@ pub(super) enum Plan {
 pub(super) struct Write {
     /// The change of each call. Never empty.
     pub(super) changes: Vec<Changed>,
-    /// The further operations of these calls.
-    pub(super) operations: Vec<Op>,
+    pub(super) route: Route,
+}
+
+/// Who sends a write.
+pub(super) enum Route {
+    /// The task, with these further operations of its calls.
+    Task(Vec<Op>),
+    /// The transaction that receives an offer from this channel.
+    Transaction(mpsc::UnboundedSender<Offer>),
 }
 
 /// The calls of a handle, in the order in which they were first polled.
@@ -127,9 +137,10 @@ impl Change {
     /// Returns `None` if the caller has to be asked.
     fn decide(&self, data: Option<&[u8]>) -> Option<Decision> {
         match self {
-            Self::Addition(decide, _) | Self::Update(decide) | Self::Replacement(decide) => {
-                Some(decide(data))
-            }
+            Self::Addition(decide, _)
+            | Self::Offered(decide, _)
+            | Self::Update(decide)
+            | Self::Replacement(decide) => Some(decide(data)),
             Self::Borrowed(Some(proposal)) if proposal.before.as_deref() == data => {
                 Some(proposal.decision.clone())
             }
@@ -241,15 +252,19 @@ impl Calls {
 
             match change.decide(data) {
                 Some(Ok(Some(after))) => {
-                    let changes = vec![Changed { before: data.map(<[u8]>::to_vec), after }];
-                    let mut write = Write { changes, operations: Vec::new() };
-                    if let Change::Addition(_, operations) = &*change {
-                        write.operations.clone_from(operations);
-                        if may_share {
-                            self.combine(&mut write);
+                    let mut changes = vec![Changed { before: data.map(<[u8]>::to_vec), after }];
+                    let route = match &*change {
+                        Change::Addition(_, operations) => {
+                            let mut operations = operations.clone();
+                            if may_share {
+                                self.combine(&mut changes, &mut operations);
+                            }
+                            Route::Task(operations)
                         }
-                    }
-                    return Plan::Write(write);
+                        Change::Offered(_, offers) => Route::Transaction(offers.clone()),
+                        _ => Route::Task(Vec::new()),
+                    };
+                    return Plan::Write(Write { changes, route });
                 }
                 Some(Ok(None)) => return Plan::Keep(Ok(None)),
                 Some(Err(error)) => return Plan::Keep(Err(error)),
@@ -279,8 +294,7 @@ impl Calls {
     /// Appends the changes of the additions behind the first one. One that fails, as by an
     /// overflow, ends the list: it is decided when it is the first call, on data that is really
     /// stored.
-    fn combine(&mut self, write: &mut Write) {
-        let changes = &mut write.changes;
+    fn combine(&mut self, changes: &mut Vec<Changed>, operations: &mut Vec<Op>) {
         while changes.len() < COMBINED_MAX
             && let Some(last) = changes.last()
             && let Some(next) = self.waiting.get(changes.len())
@@ -291,10 +305,10 @@ impl Calls {
                 continue;
             };
 
-            let Change::Addition(add, operations) = &*change else { return };
+            let Change::Addition(add, further) = &*change else { return };
             let Ok(Some(after)) = add(Some(&last.after)) else { return };
             changes.push(Changed { before: Some(last.after.clone()), after });
-            write.operations.extend_from_slice(operations);
+            operations.extend_from_slice(further);
         }
     }
 

@@ -29,7 +29,7 @@ pub(super) struct Cell {
 }
 
 /// A change in the queue of a writer. Dropping it cancels the change, unless its write has begun.
-struct Submitted {
+pub(super) struct Submitted {
     response: oneshot::Receiver<Response>,
     change: Arc<Change>,
     cell: Arc<Cell>,
@@ -72,7 +72,7 @@ impl Cell {
     }
 
     /// Appends a change to the queue of the [`Writer`], which fixes its place in the order.
-    fn submit(self: Arc<Self>, change: Change) -> Result<Submitted, RecipeError> {
+    pub(super) fn submit(self: Arc<Self>, change: Change) -> Result<Submitted, RecipeError> {
         znode::path::validate(self.path()).map_err(RecipeError::invalid_path)?;
         let change = Arc::new(change);
         let response = self.send(&change, None)?;
@@ -147,7 +147,10 @@ impl PerSession<Cell> {
 
 impl Submitted {
     /// Waits for the result of the change. Runs `decide` whenever the writer needs a proposal.
-    async fn result(&mut self, mut decide: impl FnMut(Option<&[u8]>) -> Decision) -> CallResult {
+    pub(super) async fn result(
+        &mut self,
+        mut decide: impl FnMut(Option<&[u8]>) -> Decision,
+    ) -> CallResult {
         let Self { change, response, cell } = self;
         loop {
             match (&mut *response).await.map_err(|_| cell.runtime_ended(Outcome::Unknown))? {

@@ -20,6 +20,7 @@
 // | `calls` | the changes that wait, and which of them share a write |
 // | `writer` | the task, which repeats reads and writes until a change is made |
 // | `store` | one read, and one attempt to write |
+// | `offer` | an addition that a transaction sends together with its other writes |
 // | `turns`, `contention` | when the next attempt is made, while other clients write, too |
 // | `blocks` | the numbers that `CachedCounter` and `UniqueIds` have reserved |
 
@@ -31,6 +32,7 @@ mod contention;
 mod format;
 mod ids;
 mod number;
+mod offer;
 mod store;
 mod turns;
 mod value;
@@ -41,5 +43,6 @@ pub use cached::CachedCounter;
 pub use format::Number;
 pub use ids::UniqueIds;
 pub use number::Counter;
+pub(crate) use offer::{Addition, Offering};
 pub use value::AtomicValue;
 pub use values::Values;

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use znode::__private::{ANCHOR, Denials, KeptBy, allow_data, read_after_sync};
 use znode::{Client, CreateMode, ErrorKind, Op, OpResult, Stat, Version};
 
+use super::calls::Route;
+use super::offer::{Verdict, offer};
 use crate::error::RecipeError;
 use crate::node::witness::{Committed, WitnessId, Witnesses};
 use crate::support::retry::make_parent;
@@ -17,7 +19,7 @@ pub(super) struct Store {
 }
 
 /// The node as it was read or written.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Snapshot {
     /// `None` if the node did not exist.
     pub(super) node: Option<(Vec<u8>, Stat)>,
@@ -35,6 +37,10 @@ pub(super) enum Attempt {
     /// The node, its parent or the witness was created or deleted. The next attempt expects this
     /// snapshot, or has to read the node if it is `None`.
     Replaced(Option<Snapshot>),
+    /// The transaction to which the write was offered has ended without a known success.
+    Declined,
+    /// That transaction has had a conflict at another node, and needs a new offer.
+    Repeated(Snapshot),
 }
 
 impl Snapshot {
@@ -67,14 +73,13 @@ impl Store {
         }
     }
 
-    /// Makes one attempt to replace the data of `snapshot` by `after`, in one transaction with
-    /// `operations`.
+    /// Makes one attempt to replace the data of `snapshot` by `after`.
     pub(super) async fn write(
         &self,
         witnesses: &Witnesses,
         snapshot: &Snapshot,
         after: &[u8],
-        operations: Vec<Op>,
+        route: Route,
         denials: &mut Denials,
     ) -> Result<Attempt, RecipeError> {
         let path = &*self.path;
@@ -111,9 +116,22 @@ impl Store {
             ops.push(Op::check(path, Version(0)));
         }
         let op_count = ops.len();
-        ops.extend(operations);
 
-        let error = match witnesses.commit(ops, witness).await {
+        let committed = match route {
+            Route::Task(operations) => {
+                ops.extend(operations);
+                witnesses.commit(ops, witness).await
+            }
+            Route::Transaction(offers) => {
+                // Boxed, because most counters join no transaction.
+                match Box::pin(offer(&self.client, &offers, ops, witnesses, witness)).await {
+                    Some(Verdict::Sent(committed)) => committed,
+                    Some(Verdict::Repeated) => return Ok(Attempt::Repeated(snapshot.clone())),
+                    None => return Ok(Attempt::Declined),
+                }
+            }
+        };
+        let error = match committed {
             Ok(Committed::Replied(results)) => {
                 let written = stat_of(&results).map(|stat| Snapshot {
                     node: Some((after.to_vec(), stat)),

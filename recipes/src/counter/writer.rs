@@ -10,7 +10,7 @@ use znode::__private::ClientInternals;
 use znode::__private::Denials;
 use znode::{Outcome, Version};
 
-use super::calls::{Call, CallResult, Calls, Change, Changed, ClosureRuns, Plan, Write};
+use super::calls::{Call, CallResult, Calls, Change, Changed, ClosureRuns, Plan, Route, Write};
 use super::contention::Contention;
 use super::store::{Attempt, Snapshot, Store};
 use super::turns::Turns;
@@ -127,7 +127,8 @@ impl Task {
             let results = match plan {
                 Plan::Write(write) => {
                     let count = write.changes.len();
-                    let shares_operations = count > 1 && !write.operations.is_empty();
+                    let shares_operations =
+                        count > 1 && matches!(&write.route, Route::Task(ops) if !ops.is_empty());
                     match self.write(witnesses, &snapshot, is_cached, write, &mut progress).await {
                         Ok(Some(written)) => {
                             return written.into_iter().map(|changed| Ok(Some(changed))).collect();
@@ -196,13 +197,13 @@ impl Task {
         progress: &mut Progress,
     ) -> Result<Option<Vec<Changed>>, RecipeError> {
         let Self { store, calls, turns, cached, .. } = self;
-        let Write { changes, operations } = write;
+        let Write { changes, route } = write;
         let after = &changes.last().expect("a plan has a change").after;
 
         let attempt = tokio::select! {
             biased;
             attempt = turns.check_for_turns_during(
-                store.write(witnesses, snapshot, after, operations, &mut progress.denials)
+                store.write(witnesses, snapshot, after, route, &mut progress.denials)
             ) => attempt?,
             // If all its callers are gone, the write is not repeated after a lost connection.
             () = calls.wait_until_dropped(changes.len()) => return Ok(Some(Vec::new())),
@@ -217,6 +218,13 @@ impl Task {
             Attempt::Replaced(expected) => {
                 *cached = expected;
                 progress.race_backoff.next(&store.client).await;
+                return Ok(None);
+            }
+            Attempt::Declined => return Ok(Some(changes)),
+            Attempt::Repeated(snapshot) => {
+                // The turn also keeps others from the transaction's other nodes.
+                turns.record_conflict();
+                *cached = Some(snapshot);
                 return Ok(None);
             }
             // Cached data may be old, so it does not show that others are writing now.

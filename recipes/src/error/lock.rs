@@ -4,7 +4,7 @@ use std::error::Error as StdError;
 use std::time::Duration;
 use std::{fmt, io};
 
-use znode::__private::{QuotedPath, set_earlier_effect, with_advice, with_caller_index};
+use znode::__private::{QuotedPath, carried, set_earlier_effect, with_advice, with_caller_index};
 use znode::{ErrorKind, InvalidPath, Outcome};
 
 use super::{LostReason, RecipeError};
@@ -334,6 +334,10 @@ impl LockError {
 /// Allows `?` after a call of a client, in a function that returns a `LockError`.
 impl From<znode::Error> for LockError {
     fn from(error: znode::Error) -> Self {
+        if let Some(carried) = carried(&error).and_then(RecipeError::lock_error) {
+            return carried.clone();
+        }
+
         let path = error.path().map(Box::from);
         Self::new(LockErrorKind::Client, path, Cause::Client(error))
     }

@@ -4,7 +4,7 @@ use std::error::Error as StdError;
 use std::time::Duration;
 use std::{fmt, io};
 
-use znode::__private::{OneLine, QuotedPath, may_have_changed, set_earlier_effect};
+use znode::__private::{OneLine, QuotedPath, carried, carry, may_have_changed, set_earlier_effect};
 use znode::{ErrorKind, InvalidPath, Outcome};
 
 use crate::error::{LockError, LockErrorKind, LostReason};
@@ -324,6 +324,20 @@ impl RecipeError {
         Self::new(kind, path, Cause::Client(error))
     }
 
+    /// Wraps this error for the client's `transact`. The conversion to a `RecipeError` unwraps it.
+    pub(crate) fn into_carrier(self) -> znode::Error {
+        let kind = match (self.client_error(), self.kind) {
+            (Some(error), _) => error.kind(),
+            (None, RecipeErrorKind::Conflict) => ErrorKind::Conflict,
+            (None, RecipeErrorKind::Lost) => ErrorKind::NoNode,
+            (None, RecipeErrorKind::InvalidArgument) => ErrorKind::BadArguments,
+            (None, _) => ErrorKind::InvalidData,
+        };
+        let path = self.path.clone();
+        let outcome = self.outcome();
+        carry(self, kind, &path, outcome)
+    }
+
     /// Creates the error for a lock that this recipe could not acquire.
     pub(crate) fn of_lock(error: &LockError) -> Self {
         error.clone().into()
@@ -333,6 +347,10 @@ impl RecipeError {
 /// Allows `?` after a call of a client, in a function that returns a `RecipeError`.
 impl From<znode::Error> for RecipeError {
     fn from(error: znode::Error) -> Self {
+        if let Some(carried) = carried::<Self>(&error) {
+            return carried.clone();
+        }
+
         let path = error.path().unwrap_or_default().to_owned();
         Self::new(RecipeErrorKind::Client, &path, Cause::Client(error))
     }

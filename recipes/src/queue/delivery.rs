@@ -5,6 +5,7 @@ mod loss;
 mod moving;
 mod release;
 mod splitting;
+mod transaction;
 
 use std::pin::pin;
 use std::sync::OnceLock;
@@ -228,7 +229,8 @@ impl Delivery {
     }
 
     /// Acknowledges the item, and executes `operations` in the same transaction. So if processing
-    /// the item changes nodes in ZooKeeper, these changes are made exactly once.
+    /// the item changes nodes in ZooKeeper, these changes are made exactly once. If they depend on
+    /// data that other workers change, too, use [`ack_in_transaction`](Self::ack_in_transaction).
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::RecipeError> {

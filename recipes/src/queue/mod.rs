@@ -57,6 +57,7 @@
 // | `removal` | removes an item of a simple queue, and puts it back if the call is undone |
 // | `unreturned` | gives an item that was not put back to its call, or reports its loss |
 // | `deliveries`, `stream` | take items in a loop; the type of that stream |
+// | `put_in` | an item that a transaction puts together with its other writes |
 // | `room` | admits a session's puts while a queue with a capacity has room |
 // | `operator` | lists, fills and moves a queue of any kind, for the `znode` command |
 // | `paths`, `names`, `payload` | the stored format: paths, item names and item data |
@@ -83,6 +84,7 @@ mod paths;
 mod payload;
 mod pending_takes;
 mod put;
+mod put_in;
 mod removal;
 mod room;
 mod session_queue;
@@ -100,6 +102,8 @@ mod wait_queue;
 pub use delivery::Delivery;
 pub use handle::Queue;
 pub use item::Item;
+pub(crate) use put_in::Put;
+pub(crate) use room::{Admission, Room};
 pub use sharded::ShardedQueue;
 pub use simple::SimpleQueue;
 pub use stream::Deliveries;

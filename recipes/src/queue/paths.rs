@@ -10,6 +10,7 @@ use znode::{Client, CreateMode, Error, ErrorKind, Parents};
 use super::names::{Order, delay_name, delayed_item, is_valid_id};
 use super::shards::Child;
 use crate::error::RecipeError;
+use crate::joint::check_same_chroot;
 use crate::node::witness::Witnesses;
 use crate::support::retry::is_unreadable;
 
@@ -46,14 +47,15 @@ impl QueuePaths {
         Self::new(client.without_deadline(), path.into(), claims, order)
     }
 
-    /// Returns the paths with which this queue's session writes to `other`. They keep the settings
-    /// of its client.
+    /// Returns the paths with which the session of `sender` writes to this queue. They keep the
+    /// settings of this queue's client.
     ///
     /// # Errors
-    /// `InvalidArgument` if the chroots differ.
-    pub(super) fn target(&self, other: &Self) -> Result<Self, RecipeError> {
-        self.check_same_chroot(&other.client, &other.path)?;
-        Ok(Self { client: other.client.in_session_of(&self.client), ..other.clone() })
+    /// `InvalidPath` if the queue's path is invalid; `InvalidArgument` if the chroots differ.
+    pub(super) fn in_session_of(&self, sender: &Client) -> Result<Self, RecipeError> {
+        znode::path::validate(&self.path).map_err(RecipeError::invalid_path)?;
+        check_same_chroot(sender, &self.client, &self.path)?;
+        Ok(Self { client: self.client.in_session_of(sender), ..self.clone() })
     }
 
     /// Returns the paths of the shard with this name, if this is a sharded queue.
@@ -216,25 +218,6 @@ impl QueuePaths {
         }
         let what = format!("the id {id:?} contains / or |; replace or encode these characters");
         Err(RecipeError::invalid_argument(&self.path, what))
-    }
-
-    /// Returns an error if the client of the recipe at `path` has another chroot. One transaction
-    /// can change both recipes only if their paths mean the same nodes for both clients.
-    pub(super) fn check_same_chroot(&self, client: &Client, path: &str) -> Result<(), RecipeError> {
-        let ours = self.client.chroot();
-        let theirs = client.chroot();
-        if ours == theirs {
-            return Ok(());
-        }
-
-        let what = format!(
-            "the client of this recipe has the chroot {:?}, and the client of {:?} has the chroot \
-             {:?}; use the same chroot for both",
-            theirs.as_str(),
-            self.path,
-            ours.as_str(),
-        );
-        Err(RecipeError::invalid_argument(path, what))
     }
 
     /// Wraps the client's error in an error that names this queue.

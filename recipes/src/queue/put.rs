@@ -12,6 +12,7 @@ use super::item::Item;
 use super::names::{Key, Order};
 use super::paths::QueuePaths;
 use super::payload;
+use super::room::{Room, put_with_room};
 use super::session_queue::SessionQueue;
 use crate::error::RecipeError;
 use crate::node::exhaustion;
@@ -129,7 +130,7 @@ impl SessionQueue {
             let _admission = admission;
             commit(&queue.paths, queue.witnesses(), ops).await
         };
-        Box::pin(self.put_with_room(items.len(), put)).await
+        Box::pin(put_with_room(Room::new(&self.paths, self.capacity, items.len()), put)).await
     }
 
     fn witnesses(&self) -> &Witnesses {

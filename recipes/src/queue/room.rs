@@ -12,16 +12,23 @@ use znode::__private::{ClientInternals, child_names_watched};
 use znode::{Error, ErrorKind, OneshotWatcher, Outcome};
 
 use super::paths::QueuePaths;
-use super::session_queue::SessionQueue;
 use crate::error::RecipeError;
 use crate::support::in_task::{ScopedTask, in_task};
 
 /// Counts the items of a call against the capacity. Drop it when the call's transaction has its
 /// reply, or will not be sent any more.
-pub(super) struct Admission {
+pub(crate) struct Admission {
     gate: Arc<Gate>,
     ticket: u64,
     items: usize,
+}
+
+/// A number of items that need room in a queue with a capacity.
+#[derive(Clone)]
+pub(crate) struct Room {
+    paths: QueuePaths,
+    capacity: usize,
+    pub(crate) items: usize,
 }
 
 /// The gates of a session.
@@ -52,28 +59,39 @@ struct Waiter {
     caller: oneshot::Sender<Result<(), RecipeError>>,
 }
 
-impl SessionQueue {
-    /// Waits until the queue has room for an item, and then runs `put`, which adds `items` of them.
-    ///
-    /// With a capacity, both run in a task: a future that is not polled would keep its room from
-    /// the other calls.
-    pub(super) async fn put_with_room<F>(
-        &self,
-        items: usize,
-        put: impl FnOnce(Option<Admission>) -> F + Send + 'static,
-    ) -> Result<(), RecipeError>
-    where
-        F: Future<Output = Result<(), RecipeError>> + Send + 'static,
-    {
-        let Some(capacity) = self.capacity else { return put(None).await };
+/// Waits for the `room`, if any is needed, and then runs `put`.
+///
+/// With a room, both run in a task: a future that is not polled would keep its room from the other
+/// calls.
+pub(super) async fn put_with_room<F>(
+    room: Option<Room>,
+    put: impl FnOnce(Option<Admission>) -> F + Send + 'static,
+) -> Result<(), RecipeError>
+where
+    F: Future<Output = Result<(), RecipeError>> + Send + 'static,
+{
+    let Some(room) = room else { return put(None).await };
 
-        let paths = self.paths.clone();
-        let putting = async move {
-            let gate = paths.client.session_local::<Gates>().open(&paths, capacity.max(1));
-            let admission = gate.enter(&paths, items).await?;
-            put(Some(admission)).await
-        };
-        in_task(self.paths.client.runtime(), Box::pin(putting)).await
+    let runtime = room.paths.client.runtime().clone();
+    let putting = async move { put(Some(room.enter().await?)).await };
+    in_task(&runtime, Box::pin(putting)).await
+}
+
+impl Room {
+    /// Returns `None` if the queue has no capacity.
+    pub(super) fn new(paths: &QueuePaths, capacity: Option<usize>, items: usize) -> Option<Self> {
+        capacity.map(|capacity| Self { paths: paths.clone(), capacity: capacity.max(1), items })
+    }
+
+    /// Returns the path of the queue.
+    pub(crate) fn path(&self) -> &str {
+        &self.paths.path
+    }
+
+    /// Waits until the queue has room for one item, and admits all of them.
+    pub(crate) async fn enter(&self) -> Result<Admission, RecipeError> {
+        let gate = self.paths.client.session_local::<Gates>().open(&self.paths, self.capacity);
+        gate.enter(&self.paths, self.items).await
     }
 }
 

@@ -14,6 +14,7 @@ use super::paths::QueuePaths;
 use super::pending_takes::{Claiming, PendingTakes, Taken};
 use super::take::Source;
 use crate::error::{RecipeError, RecipeErrorKind};
+use crate::joint::check_same_chroot;
 use crate::node::witness::Witnesses;
 use crate::support::per_session::SessionState;
 use crate::support::retry::empty_if_no_node;
@@ -153,7 +154,11 @@ impl SessionQueue {
         }
 
         // Fails if the two queues have different chroots.
-        self.paths.target(&dead_letters.paths)?;
+        check_same_chroot(
+            &self.paths.client,
+            &dead_letters.paths.client,
+            &dead_letters.paths.path,
+        )?;
         Ok(())
     }
 }

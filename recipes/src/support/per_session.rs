@@ -135,11 +135,16 @@ impl<T: SessionState> PerSession<T> {
     /// Returns a handle for the session of `client` alone. If that is the current session of this
     /// handle, both share their state.
     pub(crate) fn in_session_of(&self, client: &Client) -> Self {
+        Self { base: self.state_in(client), states: None }
+    }
+
+    /// Returns the state of the handle that [`in_session_of`](Self::in_session_of) returns.
+    pub(crate) fn state_in(&self, client: &Client) -> Arc<T> {
         let (_, state) = self.newest();
         if state.client().session_id() == client.session_id() {
-            return Self { base: state, states: None };
+            return state;
         }
-        Self::new(state.in_session(client))
+        Arc::new(state.in_session(client))
     }
 
     /// Runs a call that waits for other clients, as [`wait_until`](Self::wait_until) does, but

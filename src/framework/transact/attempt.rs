@@ -318,6 +318,11 @@ impl Attempt {
         self.writes.is_empty()
     }
 
+    /// Returns whether the transaction creates, writes or deletes the node at `path`.
+    pub(super) fn writes_to(&self, path: &str) -> bool {
+        self.writes_in_place().any(|(written, _)| written == path)
+    }
+
     /// Returns the state of a node that was read and existed.
     fn state_when_read(&self, path: &str) -> Option<NodeState> {
         self.read.get(path).copied().flatten()

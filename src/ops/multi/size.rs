@@ -66,7 +66,7 @@ pub async fn check_transaction(client: &Client, ops: &[&Op]) -> Result<(), Error
 /// Compression is not counted.
 pub fn op_len(client: &Client, op: &Op) -> usize {
     let identities_len = client.session_local::<Identities>().len_max();
-    let data_len = op.verb.data().map_or(0, <[u8]>::len);
+    let data_len = op.verb.data().and_then(|data| data.bytes.as_deref()).map_or(0, <[u8]>::len);
     REQUEST_ONLY_LEN + data_len + client.len_without_data(&op.path, &op.verb, identities_len)
 }
 
@@ -93,7 +93,7 @@ impl Client {
 
         let mut len = HEADER_LEN;
         for (path, verb) in ops {
-            let data_len = verb.data().map_or(0, |data| self.compression.encode(data).len());
+            let data_len = verb.stored_data(self).map_or(0, |data| data.len());
             len = len.saturating_add(data_len + self.len_without_data(path, verb, identities_len));
         }
         let len_max = request_len_max.saturating_mul(2);

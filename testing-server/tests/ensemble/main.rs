@@ -36,6 +36,7 @@ mod lost_disk;
 mod mixed;
 mod one_holder;
 mod outage;
+mod pipeline;
 mod reconfig;
 mod rolling;
 mod secured;

@@ -142,7 +142,8 @@ pub(super) mod booking {
     include!("snippets/book.rs");
 
     pub(crate) async fn run(client: &znode::Client, orders: &Queue) -> super::Ended {
-        book(client, orders).await
+        let total = Counter::new(client, "/counters/booked");
+        book(orders, &total, &Queue::new(client, "/queues/parcels")).await
     }
 }
 

@@ -7,6 +7,7 @@ mod external;
 mod guide;
 mod mistakes;
 mod outages;
+mod pipeline;
 mod races;
 mod recoveries;
 mod reports;
@@ -14,12 +15,14 @@ mod samples;
 mod statements;
 mod unsupported;
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use znode::CreateMode::{Persistent, PersistentSequential};
-use znode::{Client, Version};
+use znode::{Client, State, Version};
+use znode_recipes::Mutex;
 use znode_testing::{Simulation, World};
 use znode_tests::catalogue::{pair_count, sampled};
 
@@ -166,4 +169,32 @@ fn writes_that_a_crash_can_separate_are_found() {
             Ok(())
         },
     );
+}
+
+/// The holder's first heartbeat comes while it still prepares.
+#[test]
+fn connection_of_a_holder_breaks_during_long_work_without_requests() {
+    async fn work(servers: String) -> Option<()> {
+        let client = Client::connect(&servers).await.ok()?;
+        let _guard = Mutex::new(&client, "/lock").lock().await.ok()?;
+        sleep(SECOND).await; // virtual: the clock is paused
+        client.until_writable().await;
+
+        let mut states = client.states();
+        let interrupted = async {
+            while states.recv().await?.state != State::Suspect {}
+            while states.recv().await?.state != State::Connected {}
+            Some(())
+        };
+        timeout(60 * SECOND, interrupted).await.ok()?
+    }
+
+    let was_interrupted = Cell::new(false);
+    only_extras().explore(async |world| {
+        if world.program(work).await.flatten().is_some() {
+            was_interrupted.set(true);
+        }
+        Ok(())
+    });
+    assert!(was_interrupted.get());
 }

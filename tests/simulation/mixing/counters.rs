@@ -104,11 +104,11 @@ impl Observations {
         index
     }
 
-    /// Records the result of a call: the previous number, or the effect of its failure.
-    fn finish(&mut self, index: usize, result: Result<i64, Effect>) {
+    /// Records the result of a call.
+    fn finish(&mut self, index: usize, effect: Effect, previous: Option<i64>) {
         self.additions_in_flight.retain(|(_, other)| *other != index);
-        self.changes[index].effect = Effect::of(&result);
-        self.changes[index].previous = result.ok();
+        self.changes[index].effect = effect;
+        self.changes[index].previous = previous;
     }
 
     /// Returns the calls that change the number at `subpath`, with their indices.
@@ -165,6 +165,19 @@ pub(super) async fn counter(process: &Process) -> Option<()> {
     let values = cached_counter(process).values();
     let follow = check_values(process, scope, COUNTER, values);
     process.with_background_steps(follow, || change_counter_in_tasks(process)).await
+}
+
+/// Lets `call` add to the counter as a part of another change, and records the effect that it
+/// returns.
+pub(super) async fn add_with<F: Future<Output = Effect>>(
+    process: &Process,
+    call: impl FnOnce(Counter<i64>, i64) -> F,
+) {
+    let observed = &process.run.observed.counters;
+    let delta = i64::try_from(process.random_below(NUMBER_MAX)).unwrap() + 1;
+    let index = locked(observed).begin(process, COUNTER, Operation::Add(delta));
+    let effect = call(cached_counter(process), delta).await;
+    locked(observed).finish(index, effect, None);
 }
 
 fn cached_counter(process: &Process) -> Counter<i64> {
@@ -293,7 +306,7 @@ async fn change<F: Future<Output = Result<Option<i64>, RecipeError>>>(
     process.count_use();
 
     let result = result.and_then(|previous| previous.ok_or(Effect::NotApplied));
-    locked(observed).finish(index, result);
+    locked(observed).finish(index, Effect::of(&result), result.ok());
 }
 
 /// Promise (watches and caches): a stream yields only numbers that have existed, in their order,

@@ -112,6 +112,11 @@ impl CallContext<'_> {
 
     /// Checks that a fault or another client explains an error. Returns the effect that it reports.
     pub(super) fn check_error(&self, error: &RecipeError) -> Effect {
+        if let Some(lock_error) = error.lock_error() {
+            self.check_lock_error(lock_error);
+            return Effect::of_failure(error.outcome());
+        }
+
         let path = self.process.to_server_path(error.path());
         let is_explained = error.is_session_over()
             || (error.kind() == RecipeErrorKind::Conflict && self.was_written(&path))

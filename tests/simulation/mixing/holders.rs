@@ -9,15 +9,16 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::time::Instant;
-use znode::{Version, Zxid};
-use znode_recipes::GuardedClient;
+use znode::{TransactionContext, Version, Zxid};
+use znode_recipes::{Counter, GuardedClient};
 use znode_testing::Holding;
 
+use super::calls::Effect;
 use super::exemptions::Exemption;
 use super::ground_truth::Committed;
 use super::history::{History, Incarnation};
 use super::process::Process;
-use super::{Run, locked};
+use super::{Run, counters, locked};
 use crate::now;
 
 /// The text before the sequence number in the name of a contender.
@@ -214,6 +215,37 @@ impl<'a> Holder<'a> {
         self.check_still_held("deadline");
     }
 
+    /// Adds to the counter in a transaction that the lock protects.
+    ///
+    /// Promise (one holder): a former holder cannot commit.
+    async fn guarded_transaction(&self, client: &GuardedClient) {
+        let process = self.process;
+        let node_existed = self.node_exists();
+        let add = async |counter: Counter<i64>, delta| {
+            let body = async |tx: TransactionContext| {
+                client.check_in(&tx)?;
+                counter.add_in(&tx, delta).await
+            };
+            let context = process.begin_call();
+            let result = if process.once_in(2) {
+                process.call(client.transact(body)).await
+            } else {
+                process.call(process.client().try_transact(body)).await
+            };
+
+            match result {
+                Some(Ok(())) => {
+                    let is_former = process.is_current_era() && node_existed == Some(false);
+                    assert!(!is_former, "a transaction of a former holder has succeeded");
+                    Effect::Applied
+                }
+                Some(Err(error)) => context.check_error(&error),
+                None => Effect::Unknown,
+            }
+        };
+        counters::add_with(process, add).await;
+    }
+
     /// Makes a guarded write, and checks its result.
     ///
     /// Promise (one holder): a former holder cannot write, so the writes of conflicting holders are
@@ -221,6 +253,10 @@ impl<'a> Holder<'a> {
     pub(super) async fn guarded_write(&self, client: &GuardedClient) {
         let process = self.process;
         let node_existed = self.node_exists();
+        if process.once_in(4) {
+            return self.guarded_transaction(client).await;
+        }
+
         let write = client.set_data(&process.path(""), "", Version::ANY);
         let Some(stat) = process.guarded_call(write).await else { return };
         if !process.is_current_era() {

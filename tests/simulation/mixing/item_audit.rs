@@ -238,8 +238,10 @@ impl Audit<'_> {
         claims_of_dead_workers.retain(|claim| {
             !self.observed.surviving_sessions.contains(&claim.node.stat.ephemeral_owner)
         });
-        let possible_attempts = record.deliveries.len() + claims_of_dead_workers.len();
-        let counted = record.deliveries.iter().map(|delivery| delivery.attempts as usize).max();
+        let released = DeliveryState::Released { is_confirmed: true };
+        let unreleased = record.deliveries.iter().filter(|delivery| delivery.state != released);
+        let possible_attempts = unreleased.clone().count() + claims_of_dead_workers.len();
+        let counted = unreleased.map(|delivery| delivery.attempts as usize).max();
         assert!(
             counted <= Some(possible_attempts) || is_exempt(),
             "an item has more attempts than deliveries"

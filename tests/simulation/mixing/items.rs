@@ -94,6 +94,10 @@ pub(super) enum DeliveryState {
     },
     /// `nack` has reported that it had no effect. The item still returns when its claim ends.
     NackRefused,
+    /// Unless `release` has confirmed it, the attempt may still count.
+    Released {
+        is_confirmed: bool,
+    },
 }
 
 /// A call that puts items. It counts as in flight until this is dropped.
@@ -374,6 +378,13 @@ impl TrackedDelivery {
         self.set_state(state);
     }
 
+    /// Releases the item, which takes its attempt back.
+    pub(super) async fn release(&self, delivery: Delivery) {
+        self.set_state(DeliveryState::Released { is_confirmed: false });
+        let is_confirmed = self.call(delivery.release()).await.is_ok();
+        self.set_state(DeliveryState::Released { is_confirmed });
+    }
+
     /// Drops the delivery. That returns the item, after its first attempt without a delay.
     pub(super) fn abandon(&self, delivery: Delivery) {
         let delay = if self.attempts > 1 { self.backoff_min() } else { Duration::ZERO };
@@ -430,7 +441,8 @@ fn redelivery_violation(
     let run = &process.run;
     let committed = process.committed()?;
 
-    if earlier.attempts == new.attempts {
+    let is_released = matches!(earlier.state, DeliveryState::Released { .. });
+    if earlier.attempts == new.attempts && !is_released {
         return Some("two deliveries have the same number of attempts");
     }
     if earlier.attempts > new.attempts {
@@ -455,7 +467,7 @@ fn redelivery_violation(
                 || run.is_exempt_if(Exemption::Clock, now + run.truth.clock_error() >= earliest);
             (!is_due).then_some("an item is delivered during its delay")
         }
-        DeliveryState::NackRefused => None,
+        DeliveryState::NackRefused | DeliveryState::Released { .. } => None,
     }
 }
 

@@ -10,7 +10,7 @@ use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
 use tokio::time::sleep;
 use znode::{Client, CreateMode, Op, Zxid};
-use znode_recipes::{Delivery, Queue, RecipeError, ShardedQueue, SimpleQueue};
+use znode_recipes::{Counter, Delivery, Queue, RecipeError, ShardedQueue, SimpleQueue};
 use znode_testing::Fault;
 
 use super::calls::{Effect, HandleScope};
@@ -21,7 +21,7 @@ use super::items::{self, CallStart, PendingPut, PendingTake, TrackedDelivery};
 use super::process::Process;
 use super::swarm::Order;
 use super::views::{View, text};
-use super::{FAULTS_END, POLL, locked, server_path};
+use super::{FAULTS_END, POLL, counters, locked, server_path};
 use crate::SECOND;
 
 pub(super) const QUEUE: &str = "/queue";
@@ -467,13 +467,29 @@ impl QueueUser {
     /// Works on an item, and then returns or acknowledges it in a random way.
     async fn handle_delivery(self, delivery: Delivery, tracked: TrackedDelivery) {
         let process = &self.process;
-        self.work_on_item().await;
+        let lost = process.once_in(4).then(|| delivery.lost());
+        if !process.once_in(4) {
+            self.work_on_item().await;
+        } else if delivery.run(self.work_on_item()).await.is_err() {
+            tracked.abandon(delivery);
+            return;
+        }
 
+        self.end_delivery(delivery, &tracked).await;
+        // Promise (recipe): a delivery that has ended counts as lost.
+        if let Some(lost) = lost {
+            lost.await;
+        }
+    }
+
+    async fn end_delivery(&self, delivery: Delivery, tracked: &TrackedDelivery) {
+        let process = &self.process;
         // In the final phase, nothing goes back into the queue, so that it drains.
         if !process.is_ending() && process.draw_failure() {
             let delay = Duration::from_millis(process.pick(&[0, 300, 300, 2_000]));
-            match process.random_below(4) {
+            match process.random_below(5) {
                 0 if process.profile.drops => tracked.abandon(delivery),
+                4 => tracked.release(delivery).await,
                 0 | 1 => tracked.nack(None, delivery.nack()).await,
                 _ => tracked.nack(Some(delay), delivery.nack_after(delay)).await,
             }
@@ -490,8 +506,9 @@ impl QueueUser {
                 );
                 tracked.ack(true, delivery.ack_with([receipt])).await;
             }
-            (1 | 2, _) => self.ack_and_put(delivery, &tracked, &self.next, NEXT).await,
-            (6, Handle::Plain(queue)) => self.ack_and_put(delivery, &tracked, queue, QUEUE).await,
+            (1 | 2, _) => self.ack_and_put(delivery, tracked, &self.next, NEXT).await,
+            (3, _) => self.ack_and_count(delivery, tracked).await,
+            (6, Handle::Plain(queue)) => self.ack_and_put(delivery, tracked, queue, QUEUE).await,
             _ => {
                 tracked.ack(false, delivery.ack()).await;
             }
@@ -509,8 +526,33 @@ impl QueueUser {
         let source = Some(tracked.item);
         let (pending_put, mut items) =
             PendingPut::new(&self.process, &self.client, target_subpath, 1, source);
-        let effect = tracked.ack(false, delivery.ack_and_put(target, items.remove(0))).await;
+        let item = items.remove(0);
+        let effect = if self.process.once_in(2) {
+            tracked.ack(false, delivery.ack_and_put(target, item)).await
+        } else {
+            let receipt = self.process.path(&tracked.receipt_subpath());
+            let moving = delivery.ack_in_transaction(async |tx| {
+                tx.create(&receipt, "", CreateMode::Persistent);
+                target.put_in(&tx, item.clone()).await
+            });
+            tracked.ack(true, moving).await
+        };
         pending_put.finish(effect);
+    }
+
+    /// Acknowledges an item, and adds to the counter in the same transaction.
+    async fn ack_and_count(&self, delivery: Delivery, tracked: &TrackedDelivery) {
+        let process = &self.process;
+        let count = async |counter: Counter<i64>, delta| {
+            let adding = async {
+                if process.once_in(2) {
+                    return delivery.ack_and_add(&counter, delta).await.map(drop);
+                }
+                delivery.ack_in_transaction(async |tx| counter.add_in(&tx, delta).await).await
+            };
+            tracked.ack(false, adding).await
+        };
+        counters::add_with(process, count).await;
     }
 }
 

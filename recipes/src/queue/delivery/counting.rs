@@ -8,6 +8,7 @@ use znode::ErrorKind;
 use super::Delivery;
 use crate::counter::{Counter, Number};
 use crate::error::RecipeError;
+use crate::joint::check_same_chroot;
 use crate::support::recipe_span::RecipeSpan;
 use crate::support::telemetry::DeliveryOutcome;
 use crate::support::uninterrupted::Uninterrupted;
@@ -66,7 +67,7 @@ impl Delivery {
     ) -> Result<N, RecipeError> {
         self.report_release();
         self.set_outcome(DeliveryOutcome::Failed);
-        self.paths.check_same_chroot(counter.client(), counter.path())?;
+        check_same_chroot(&self.paths.client, counter.client(), counter.path())?;
         self.check_item().await?;
 
         // The counter's task sends the transaction, so it takes turns with the other writers.

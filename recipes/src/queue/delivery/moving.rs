@@ -1,16 +1,15 @@
 //! Moves a delivered item to another queue: the next one of a chain, or the dead-letter queue.
 
 use std::pin::pin;
+use std::slice;
 
 use znode::__private::ClientInternals;
-use znode::{CreateMode, ErrorKind, Op};
 
-use super::{DELETIONS, Delivery};
+use super::Delivery;
 use crate::error::RecipeError;
-use crate::queue::paths::QueuePaths;
-use crate::queue::put::{check_sequence_numbers, or_exhausted};
-use crate::queue::session_queue::SessionQueue;
-use crate::queue::{Item, Queue, payload};
+use crate::joint::Failure;
+use crate::queue::room::put_with_room;
+use crate::queue::{Item, Put, Queue, payload};
 use crate::support::recipe_span::RecipeSpan;
 use crate::support::retry::races;
 use crate::support::telemetry::DeliveryOutcome;
@@ -65,59 +64,34 @@ impl Delivery {
     async fn remove_and_put(mut self, queue: &Queue, item: &Item) -> Result<(), RecipeError> {
         self.set_outcome(DeliveryOutcome::Failed);
 
-        // The target queue with its own settings, but in this delivery's session.
-        let queue = queue.0.settings();
-        let paths = self.target(&queue.paths)?;
-        // Within one queue, the new item only replaces this one, so it needs no room.
-        let capacity = queue.capacity.filter(|_| paths.path != self.paths.path);
-        let queue = SessionQueue { paths: paths.clone(), capacity, ..queue.clone() };
-        let (path, data) = queue.encode_item(item)?;
+        let put = queue.put_by(&self.paths.client, item)?;
+        let room = put.room(Some(&self.paths.path));
 
         let runtime = self.paths.client.runtime().clone();
-        let put = move |admission| {
+        let moving = move |admission| {
             // From here on, dropping the future must not return the processed item to its queue.
             Uninterrupted::new(&runtime, async move {
                 let _admission = admission;
-                self.move_to(&paths, path, data).await?;
+                self.move_to(&put).await?;
                 self.set_outcome(DeliveryOutcome::Acked);
                 Ok(())
             })
         };
-        queue.put_with_room(1, put).await
+        put_with_room(room, moving).await
     }
 
-    /// Returns the paths of the queue to which this item moves, in this delivery's session.
-    fn target(&self, queue: &QueuePaths) -> Result<QueuePaths, RecipeError> {
-        // Other invalid paths make the new item's path invalid. This one would put it at the root.
-        if queue.path.is_empty() {
-            queue.validate()?;
-        }
-        self.paths.target(queue)
-    }
-
-    /// Removes this item from its queue, and creates an item of the queue `target` in the same
-    /// transaction. `path` and `data` belong to the new item.
-    async fn move_to(
-        &mut self,
-        target: &QueuePaths,
-        path: String,
-        data: Vec<u8>,
-    ) -> Result<(), RecipeError> {
-        let put = [Op::create(path, data, CreateMode::PersistentSequential)];
+    /// Removes this item from its queue, and puts another one in the same transaction.
+    async fn move_to(&mut self, put: &Put) -> Result<(), RecipeError> {
         let mut retries = races();
         loop {
-            match self.remove_with(&target.client, &put).await {
-                Err(error) if is_missing_queue(&error) => {
-                    retries.pause(&self.paths.client, error).await?;
-                    target.create_nodes().await?;
-                }
-                Err(error) => return Err(or_exhausted(target, error)),
+            match self.commit(slice::from_ref(&put.op)).await {
                 Ok(results) => {
-                    // Only warn about a bad sequence number: the new item cannot be taken back,
-                    // because the old one is removed.
-                    check_sequence_numbers(target, &results);
+                    put.check_results(&results);
                     return Ok(());
                 }
+                Err(Failure::Refused(_, refusal)) => put.recover(refusal, &mut retries).await?,
+                Err(Failure::Request(error)) => return Err(self.failed(error)),
+                Err(Failure::Final(error)) => return Err(error),
             }
         }
     }
@@ -126,7 +100,7 @@ impl Delivery {
     /// if both queues have the same order.
     pub(in crate::queue) async fn move_to_dead_letters(&mut self) -> Result<(), RecipeError> {
         let Some(dead_letters) = &self.dead_letters else { return Ok(()) };
-        let target = self.target(&dead_letters.paths)?;
+        let target = dead_letters.paths.in_session_of(&self.paths.client)?;
 
         let Some(prefix) = self.paths.order.prefix_in(target.order, &self.position.name) else {
             let what = "this dead-letter queue needs items with ids, but the items of the \
@@ -148,16 +122,8 @@ impl Delivery {
 
         let path = target.item(&prefix);
         self.set_outcome(DeliveryOutcome::Failed);
-        self.move_to(&target, path, data).await?;
+        self.move_to(&Put::new(target, None, path, &data)?).await?;
         self.set_outcome(DeliveryOutcome::DeadLettered);
         Ok(())
     }
-}
-
-/// Returns whether a transaction that moves an item has failed because the queue to which it is
-/// moved does not exist.
-fn is_missing_queue(error: &RecipeError) -> bool {
-    error.client_error().is_some_and(|error| {
-        error.kind() == ErrorKind::NoNode && error.op_index() == Some(DELETIONS)
-    })
 }

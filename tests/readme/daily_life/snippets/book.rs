@@ -1,9 +1,15 @@
-use znode::{Op, Parents, Version};
-use znode_recipes::{Queue, RecipeError};
+use znode_recipes::{Counter, Queue, RecipeError};
 
-async fn book(client: &znode::Client, orders: &Queue) -> Result<(), RecipeError> {
-    client.ensure_path("/last-order", Parents::Persistent).await?;
+async fn book(orders: &Queue, total: &Counter<i64>, parcels: &Queue) -> Result<(), RecipeError> {
     let order = orders.take().await?;
-    let booked = Op::set_data("/last-order", order.data(), Version::ANY);
-    order.ack_with([booked]).await
+    let data = order.data().to_vec();
+    order
+        .ack_in_transaction(async |tx| {
+            let ledger = tx.get("/ledger").await?.unwrap_or_default();
+            tx.set("/ledger", [&ledger[..], &data].concat());
+            total.add_in(&tx, 1).await?;
+            parcels.put_in(&tx, data.clone()).await?;
+            Ok(())
+        })
+        .await
 }

@@ -126,6 +126,25 @@ pub(super) async fn workers(scene: &Scene) -> Ended {
     scene.check(open, calls, calls).await
 }
 
+/// The calls share a capacity, a counter and a record.
+pub(super) async fn transactions(scene: &Scene) -> Ended {
+    let calls = async |(queue, total): &(Queue, Counter<i64>)| {
+        queue.put("a").await?;
+        let record = format!("{}-record", scene.path);
+        let booking = queue.take().await?.ack_in_transaction(async |tx| {
+            tx.set(&record, tx.get(&record).await?.unwrap_or_default());
+            total.add_in(&tx, 1).await?;
+            queue.put_in(&tx, "b").await
+        });
+        booking.await?;
+        Ok(queue.take().await?.ack().await?)
+    };
+    let open = |client: &Client, path: &str| {
+        (Queue::new(client, path).with_capacity(4), Counter::new(client, format!("{path}-total")))
+    };
+    scene.check(open, calls, calls).await
+}
+
 pub(super) async fn simple_queue(scene: &Scene) -> Ended {
     let parked = async |it: &SimpleQueue| {
         it.put("a").await?;

@@ -81,6 +81,7 @@ const ROWS: &[Row] = rows![
     data::queue of "Queue",
     data::deliveries of "Queue",
     data::workers of "Queue",
+    data::transactions of "Queue",
     data::simple_queue of "SimpleQueue",
     data::sharded_queue of "ShardedQueue",
     data::new_shards of "ShardedQueue",

@@ -1,11 +1,12 @@
 //! Single calls whose writes are late.
 
+use std::cell::Cell;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
 use tokio::time::sleep;
-use znode::{CreateMode, Op, Outcome, Parents, Version};
+use znode::{CreateMode, Op, Outcome, Parents, TransactionContext, Version};
 use znode_recipes::{Counter, Group, HotStandby, LockOptions, Mutex, Queue, Semaphore, Shift};
 use znode_testing::TestingCluster;
 
@@ -136,7 +137,7 @@ async fn conditional_writes_happen_once() {
     run.thaw().await;
     run.client.retry_idempotent_write(|| run.client.multi([Op::check("/a", 1)])).await.unwrap();
     run.relay.freeze_after(0);
-    let append = async |tx: znode::TransactionContext| {
+    let append = async |tx: TransactionContext| {
         tx.set("/a", [&tx.get("/a").await?.unwrap()[..], b"y"].concat());
         Ok::<_, znode::Error>(())
     };
@@ -174,6 +175,37 @@ async fn late_acknowledgement_does_not_count_its_item_again() {
     }
     assert!(children(&run, "/a/q").await.is_empty());
     assert_eq!(Counter::<i64>::new(&run.observer, "/a/n").get().await.unwrap(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn late_commit_does_not_repeat_the_parts_of_a_transaction() {
+    let (run, _cluster) = start().await;
+    let (queue, total) =
+        (Queue::new(&run.client, "/a/q"), Counter::<i64>::new(&run.client, "/a/n"));
+    let guard = Mutex::new(&run.client, "/a/lock").lock().await.unwrap();
+    run.client.create("/a/cursor", "", CreateMode::Persistent).await.unwrap();
+    total.add(1).await.unwrap();
+    queue.put("x").await.unwrap();
+
+    let is_frozen = Cell::new(false);
+    let body = async |tx: TransactionContext| {
+        tx.set("/a/cursor", [&tx.get("/a/cursor").await?.unwrap()[..], b"|"].concat());
+        total.add_in(&tx, 1).await?;
+        queue.put_in(&tx, "y").await?;
+        if !is_frozen.replace(true) {
+            run.relay.freeze_after(0);
+        }
+        Ok(())
+    };
+    queue.take().await.unwrap().ack_in_transaction(&body).await.unwrap();
+    run.thaw().await;
+    is_frozen.set(false);
+    guard.client().transact(&body).await.unwrap();
+    run.thaw().await;
+
+    assert_eq!(children(&run, "/a/q").await.len(), 2);
+    assert_eq!(run.observer.get_data("/a/cursor").await.unwrap().0, "||");
+    assert_eq!(Counter::<i64>::new(&run.observer, "/a/n").get().await.unwrap(), 3);
 }
 
 #[tokio::test(start_paused = true)]

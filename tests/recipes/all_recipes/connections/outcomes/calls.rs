@@ -134,6 +134,13 @@ pub(super) const QUEUES: &[Row] = rows! {
         delivery.ack_and_put(&open!(at, Queue(OTHER)), "b"),
     "Delivery::ack_and_add" => [at, delivery = at.delivery().await?]
         delivery.ack_and_add(&open!(at, Counter(OTHER)), 1_i64),
+    "Delivery::ack_in_transaction" => [at, delivery = at.delivery().await?,
+        guard = open!(at, Mutex("/lock")).lock().await?] delivery.ack_in_transaction(async |tx| {
+            guard.client().check_in(&tx)?;
+            open!(at, Counter(OTHER)).add_in(&tx, 1_i64).await
+        }),
+    "Queue::put_in" => [at, queue = at.queue_with_item().await?]
+        at.client.try_transact(async |tx| queue.put_in(&tx, "b").await),
     "Delivery::nack_after" => [at, delivery = at.delivery().await?] delivery.nack_after(LONG),
     "Delivery::nack, to the dead letters" => [at, queue = at.queue_with_item().await?,
         delivery = queue.with_dead_letters(&open!(at, Queue(OTHER)), 1).take().await?]
@@ -150,6 +157,14 @@ pub(super) const OTHER_RECIPES: &[Row] = rows! {
     is_exempt: false,
     "GuardedClient::create" => [at, guard = at.mutex().lock().await?]
         guard.client().with_grace(LONG).create(OTHER, "new", Persistent),
+    "GuardedClient::transact" => [at, guard = at.mutex().lock().await?,
+        _ = at.client.create(OTHER, "old", Persistent).await?]
+        guard.client().transact(async |tx| {
+            tx.set(OTHER, [&tx.get(OTHER).await?.unwrap_or_default()[..], b"er"].concat());
+            Ok(())
+        }),
+    "Counter::add_in" => [at, counter = at.counter(), _ = counter.add(1).await?]
+        at.client.try_transact(async |tx| counter.add_in(&tx, 1).await),
     "Semaphore::set_permits" => [at] at.semaphore().set_permits(2),
     "Semaphore::set_permits, in an empty node" => [at,
         () = at.client.ensure_path(OTHER, Parents::Persistent).await?]

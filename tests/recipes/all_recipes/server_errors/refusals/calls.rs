@@ -192,6 +192,13 @@ const LOCKS: &[(&str, Call)] = calls! {
     "Guard, strict" => [at,
         mutex = Mutex::new(&at.client, &at.path).with_options(LockOptions::new().strict()),
         guard = mutex.lock().await?] (guard.lost().await, guard),
+    "GuardedClient::transact" => [at, guard = at.mutex().lock().await?] {
+        let written = guard.client().transact(async |tx| {
+            tx.set(&format!("{}-record", at.path), &at.data);
+            guard.client().check_in(&tx)
+        }).await;
+        (written, guard)
+    },
     "GuardedClient::set_data" => [at, guard = at.mutex().lock().await?] {
         (guard.client().with_grace(LONG).set_data(&at.path, &at.data, Version::ANY).await, guard)
     },
@@ -304,6 +311,15 @@ const QUEUES: &[(&str, Call)] = calls! {
     "Delivery::ack_and_add" => [at, _put = at.queue().put("x").await?,
         delivery = at.queue().take().await?] {
         delivery.ack_and_add(&Counter::new(&at.client, format!("{}-total", at.path)), 1_i64).await
+    },
+    "Delivery::ack_in_transaction" => [at, _put = at.queue().put("x").await?,
+        delivery = at.queue().take().await?] {
+        let total = Counter::new(&at.client, format!("{}-total", at.path));
+        let next = Queue::new(&at.client, format!("{}-next", at.path)).with_capacity(1);
+        delivery.ack_in_transaction(async |tx| {
+            total.add_in(&tx, 1_i64).await?;
+            next.put_in(&tx, "y").await
+        }).await
     },
     "Delivery::run" => [at, _put = at.queue().put("x").await?,
         delivery = at.queue().take().await?] delivery.run(pass_a_moment()).await,

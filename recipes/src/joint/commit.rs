@@ -1,0 +1,202 @@
+//! Sends a transaction that recipes have joined, and passes each refusal to the part that has
+//! caused it.
+//!
+//! The checks of the locks come first, so that a lost lock is reported before any of its effects.
+//! The closure's own writes follow, which may create the parents of the counters and items.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::ops::Range;
+
+use znode::__private::{ClientInternals, CommitError, is_check, with_caller_index};
+use znode::{Client, Error, Op, OpResult};
+
+use super::holds::Holds;
+use super::parts::Parts;
+use crate::counter::Offering;
+use crate::error::RecipeError;
+use crate::guard::GuardedClient;
+use crate::queue::{Delivery, Put};
+use crate::support::retry::races;
+
+/// The value that has begun a transaction, and whose session executes it.
+pub(crate) enum Sender {
+    Client(Client),
+    Guard(GuardedClient),
+    Delivery(Box<Delivery>),
+}
+
+/// Why a sender has not executed some operations.
+pub(crate) enum Failure {
+    /// A server has refused the operation with this index.
+    Refused(usize, Error),
+    /// The request has failed as a whole, and may be worth repeating.
+    Request(Error),
+    /// The transaction ends with this error.
+    Final(RecipeError),
+}
+
+/// The operations of a transaction, and the part that each of them belongs to.
+#[derive(Default)]
+struct Assembly<'a> {
+    ops: Vec<Op>,
+    owners: Vec<(Range<usize>, Owner<'a>)>,
+}
+
+enum Owner<'a> {
+    Guard(&'a GuardedClient),
+    Closure,
+    Counter(&'a str),
+    Put(&'a Put),
+}
+
+/// Waits for the `holds`, and executes the closure's `ops` in one transaction with the `parts`.
+/// Repeats that while a part can recover from its refusal, as a counter does from a conflict.
+pub(super) async fn commit(
+    sender: &mut Sender,
+    parts: &Parts,
+    holds: &mut Holds,
+    ops: &[Op],
+    witnesses: Option<&str>,
+) -> Result<(), CommitError> {
+    check_counters(parts, ops).map_err(ended)?;
+    holds.enter_rooms(sender.client().runtime()).await.map_err(ended)?;
+
+    let mut missing_queues = BTreeMap::new();
+    loop {
+        let assembly = Assembly::new(parts, holds, ops).await.map_err(ended)?;
+        for guard in &parts.guards {
+            guard.check_held().map_err(ended)?;
+        }
+
+        let (index, error) = match sender.send(&assembly.ops, witnesses).await {
+            Ok(results) => {
+                assembly.report(&results, holds);
+                return Ok(());
+            }
+            Err(Failure::Refused(index, error)) => (index, error),
+            Err(Failure::Request(error)) => return Err(CommitError::OfMulti(error)),
+            Err(Failure::Final(error)) => return Err(ended(error)),
+        };
+
+        match assembly.owners.iter().find(|(range, _)| range.contains(&index)) {
+            Some((_, Owner::Guard(guard))) => return Err(ended(guard.refused(error))),
+            Some((range, Owner::Closure)) => {
+                return Err(CommitError::OfMulti(with_caller_index(&error, index - range.start)));
+            }
+            Some((range, Owner::Counter(path))) => {
+                // The counter may wait for a new turn, and turns are taken in the order of paths.
+                holds.offerings.retain(|other, _| other.as_str() <= *path);
+                if let Some(offering) = holds.offerings.get_mut(*path) {
+                    offering.refused(index - range.start, &error);
+                }
+            }
+            Some((range, Owner::Put(put))) => {
+                let retries = missing_queues.entry(range.start).or_insert_with(races);
+                put.recover(error, retries).await.map_err(ended)?;
+            }
+            // The witness of `transact_proven` follows all other operations.
+            None => return Err(ended(error)),
+        }
+    }
+}
+
+/// Refuses a write of the closure to a counter that it also adds to. The addition would fail for ever.
+fn check_counters(parts: &Parts, ops: &[Op]) -> Result<(), RecipeError> {
+    match ops.iter().find(|op| !is_check(op) && parts.additions.contains_key(op.path())) {
+        Some(op) => {
+            let what = "a transaction that adds to a counter must leave its node to `add_in`";
+            Err(RecipeError::invalid_argument(op.path(), what))
+        }
+        None => Ok(()),
+    }
+}
+
+fn ended(error: impl Into<RecipeError>) -> CommitError {
+    CommitError::Final(error.into().into_carrier())
+}
+
+impl Sender {
+    pub(super) fn client(&self) -> &Client {
+        match self {
+            Self::Client(client) => client,
+            Self::Guard(guard) => guard.unguarded(),
+            Self::Delivery(delivery) => delivery.client(),
+        }
+    }
+
+    /// Returns the path of the queue from which the transaction removes an item.
+    pub(super) fn acknowledged_queue(&self) -> Option<&str> {
+        match self {
+            Self::Delivery(delivery) => Some(delivery.queue_path()),
+            Self::Client(_) | Self::Guard(_) => None,
+        }
+    }
+
+    /// Executes `ops` in one transaction. Returns their results, or none if they are not known.
+    async fn send(
+        &mut self,
+        ops: &[Op],
+        witnesses: Option<&str>,
+    ) -> Result<Vec<OpResult>, Failure> {
+        let client = match self {
+            Self::Client(client) => client,
+            Self::Guard(guard) => return guard.commit(ops.to_vec()).await,
+            Self::Delivery(delivery) => return delivery.commit(ops).await,
+        };
+
+        let sent = match witnesses {
+            // An attempt can add nothing, although an earlier one has added a part.
+            _ if ops.is_empty() => Ok(Vec::new()),
+            Some(parent) => client.multi_proven(ops.to_vec(), parent).await.map(|_| Vec::new()),
+            None => client.multi(ops.to_vec()).await,
+        };
+        sent.map_err(|error| match error.op_index() {
+            Some(index) => Failure::Refused(index, error),
+            None => Failure::Request(error),
+        })
+    }
+}
+
+impl<'a> Assembly<'a> {
+    /// Waits for the offers of the counters, and puts all operations in their order.
+    async fn new(parts: &'a Parts, holds: &mut Holds, ops: &[Op]) -> Result<Self, RecipeError> {
+        let mut assembly = Self::default();
+        for guard in &parts.guards {
+            assembly.push(Owner::Guard(guard), guard.checks());
+        }
+        assembly.push(Owner::Closure, ops);
+
+        for (path, addition) in &parts.additions {
+            let offering = match holds.offerings.entry(path.clone()) {
+                Entry::Occupied(entry) => entry.into_mut(),
+                Entry::Vacant(entry) => entry.insert(Offering::begin(addition)?),
+            };
+            assembly.push(Owner::Counter(path), offering.ops().await?);
+        }
+        for put in &parts.puts {
+            assembly.push(Owner::Put(put), std::slice::from_ref(&put.op));
+        }
+        Ok(assembly)
+    }
+
+    fn push(&mut self, owner: Owner<'a>, ops: &[Op]) {
+        let start = self.ops.len();
+        self.ops.extend_from_slice(ops);
+        self.owners.push((start..self.ops.len(), owner));
+    }
+
+    /// Passes the results of the executed transaction to its parts.
+    fn report(&self, results: &[OpResult], holds: &mut Holds) {
+        for (range, owner) in &self.owners {
+            let own = results.get(range.clone());
+            match owner {
+                Owner::Counter(path) if let Some(offering) = holds.offerings.get_mut(*path) => {
+                    offering.written(own);
+                }
+                Owner::Put(put) => put.check_results(own.unwrap_or_default()),
+                _ => {}
+            }
+        }
+    }
+}

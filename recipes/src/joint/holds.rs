@@ -1,0 +1,105 @@
+//! What a commit waits for, and other calls then wait behind: room in queues, and turns at counters.
+//!
+//! While a commit waits, other transactions change what its closure has read. If it waited again
+//! after each conflict, it would never win. So it keeps its holds for one further attempt.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use super::parts::Parts;
+use crate::counter::Offering;
+use crate::error::RecipeError;
+use crate::queue::{Admission, Room};
+use crate::support::in_task::ScopedTask;
+use crate::support::runtime::Runtime;
+
+/// How long a transaction keeps its holds while it runs its closure, or waits for a further queue.
+const HOLD_TIME: Duration = Duration::from_secs(1);
+
+pub(super) struct Holds {
+    rooms: Vec<Room>,
+    /// One for each room, or none.
+    admissions: Vec<Admission>,
+    /// By the paths of the counters.
+    pub(super) offerings: BTreeMap<String, Offering>,
+}
+
+/// The holds of a commit that has failed. They lapse, because the closure may be slow, and the
+/// caller may not be polled.
+pub(super) struct KeptHolds {
+    holds: Arc<Mutex<Option<Holds>>>,
+    _lapse: ScopedTask,
+}
+
+impl Holds {
+    /// Returns the `kept` holds if they are those that `parts` need, and otherwise none. To wait for
+    /// some while it has others, a transaction would have to leave the common order.
+    pub(super) fn for_parts(parts: &Parts, acknowledged: Option<&str>, kept: Option<Self>) -> Self {
+        let rooms = parts.rooms(acknowledged);
+        let size = |room: &Room| (room.path().to_owned(), room.items);
+        let fitting = kept.filter(|kept| {
+            kept.rooms.iter().map(size).eq(rooms.iter().map(size))
+                && kept.offerings.keys().eq(parts.additions.keys())
+        });
+        let Some(mut kept) = fitting else {
+            return Self { rooms, admissions: Vec::new(), offerings: BTreeMap::new() };
+        };
+
+        for (offering, addition) in kept.offerings.values_mut().zip(parts.additions.values()) {
+            offering.repeat_with(addition);
+        }
+        kept
+    }
+
+    /// Waits until all queues have admitted their items.
+    ///
+    /// A full queue's workers may need the room that this transaction has in another queue. So it
+    /// keeps that room only for a time, and then waits for the full queue first. The time doubles,
+    /// so that the transaction also succeeds if all queues are nearly always full.
+    pub(super) async fn enter_rooms(&mut self, runtime: &Runtime) -> Result<(), RecipeError> {
+        let mut first = 0;
+        let mut hold_time = HOLD_TIME;
+        while self.admissions.len() < self.rooms.len() {
+            let next = (first + self.admissions.len()) % self.rooms.len();
+            let entering = self.rooms[next].enter();
+            if self.admissions.is_empty() {
+                self.admissions.push(entering.await?);
+            } else if let Ok(admission) = runtime.timeout(hold_time, entering).await {
+                self.admissions.push(admission?);
+            } else {
+                self.admissions.clear();
+                first = next;
+                hold_time = hold_time.saturating_mul(2);
+            }
+        }
+        Ok(())
+    }
+
+    /// Keeps the holds for the next attempt. Returns `None` if there are none.
+    pub(super) fn keep(self, runtime: &Runtime) -> Option<KeptHolds> {
+        if self.admissions.is_empty() && self.offerings.is_empty() {
+            return None;
+        }
+
+        let holds = Arc::new(Mutex::new(Some(self)));
+        let lapsing = Arc::clone(&holds);
+        let clock = runtime.clone();
+        let lapse = ScopedTask::spawn(runtime, async move {
+            clock.sleep(HOLD_TIME).await;
+            drop(take(&lapsing));
+        });
+        Some(KeptHolds { holds, _lapse: lapse })
+    }
+}
+
+impl KeptHolds {
+    /// Returns the holds, unless they have lapsed.
+    pub(super) fn take(self) -> Option<Holds> {
+        take(&self.holds)
+    }
+}
+
+fn take(holds: &Mutex<Option<Holds>>) -> Option<Holds> {
+    holds.lock().unwrap_or_else(PoisonError::into_inner).take()
+}
