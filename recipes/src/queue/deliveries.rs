@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::stream::{BoxStream, StreamExt, iter, unfold};
 
-use super::handle::Queue;
+use super::acked::handle::Queue;
 use super::sharded::ShardedQueue;
 use super::simple::SimpleQueue;
 use super::stream::Deliveries;

@@ -43,67 +43,35 @@
 // A *consumer* is a handle together with its clones. Other consumers of the same queue are its
 // *contenders*. A *miss* is an attempt to take an item that another consumer has taken first.
 //
-// | file | duty |
+// | directory | duty |
 // |---|---|
-// | `take` | the calls that take an item, and their timeouts |
-// | `pending_takes` | keeps the search and the claim of a cancelled call for the next one |
-// | `consumer` | searches for an item: executes the steps that `backlog` decides on |
-// | `backlog` | sans-IO: what a consumer remembers, and its next step |
-// | `listing`, `delays`, `wait_queue` | the requests of those steps |
-// | `claim` | reserves the item that the search has found, and reads it |
-// | `claim_check` | reports a persistent node that has the name of a claim |
-// | `delivery` | acknowledges a claimed item, or returns it to the queue |
-// | `batch`, `delivery/splitting` | split a node with several items into one node for each |
-// | `removal` | removes an item of a simple queue, and puts it back if the call is undone |
-// | `unreturned` | gives an item that was not put back to its call, or reports its loss |
-// | `deliveries`, `stream` | take items in a loop; the type of that stream |
-// | `put_in` | an item that a transaction puts together with its other writes |
-// | `room` | admits a session's puts while a queue with a capacity has room |
+// | `format` | the stored format: paths, item names, item data and Curator's batches |
+// | `search` | searches for an item: `consumer` executes the steps that `backlog` decides on |
+// | `take` | the calls that take an item, their timeouts, and the work of cancelled calls |
+// | `acked` | `Queue`: puts items, claims them, and acknowledges or returns them |
+// | `simple` | `SimpleQueue`: removes an item, and puts it back if the call is undone |
+// | `sharded` | `ShardedQueue`: chooses a shard, adds one, and searches all of them |
 // | `operator` | lists, fills and moves a queue of any kind, for the `znode` command |
-// | `paths`, `names`, `payload` | the stored format: paths, item names and item data |
-// | `shards`, `growth`, `shard_search` | choose a shard, add one, and search all of them |
 //
 // `Queue::take` calls `take::take`, and that `SessionQueue::search_and_claim`. Its requests are
 // listed at `Consumer::search` and `SessionQueue::claim`.
 
-mod backlog;
-mod batch;
-mod claim;
-mod claim_check;
-mod consumer;
-mod delays;
+mod acked;
 mod deliveries;
-mod delivery;
-mod growth;
-mod handle;
+mod format;
 mod item;
-mod listing;
-mod names;
 pub(crate) mod operator;
-mod paths;
-mod payload;
-mod pending_takes;
-mod put;
-mod put_in;
-mod removal;
-mod room;
-mod session_queue;
-mod session_shards;
-mod session_simple;
-mod shard_search;
+mod search;
 mod sharded;
-mod shards;
 mod simple;
 mod stream;
 mod take;
-mod unreturned;
-mod wait_queue;
 
-pub use delivery::Delivery;
-pub use handle::Queue;
+pub use acked::delivery::Delivery;
+pub use acked::handle::Queue;
+pub(crate) use acked::put_in::Put;
+pub(crate) use acked::room::{Admission, Room};
 pub use item::Item;
-pub(crate) use put_in::Put;
-pub(crate) use room::{Admission, Room};
 pub use sharded::ShardedQueue;
 pub use simple::SimpleQueue;
 pub use stream::Deliveries;

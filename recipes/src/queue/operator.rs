@@ -13,11 +13,11 @@ pub use transfer::Transfer;
 use znode::{Client, ErrorKind};
 
 use super::item::Item;
-use super::names::{ItemPosition, Key, Order};
-use super::paths::QueuePaths;
-use super::session_queue::SessionQueue;
-use super::shards::Child;
 use crate::error::RecipeError;
+use crate::queue::acked::session_queue::SessionQueue;
+use crate::queue::format::names::{ItemPosition, Key, Order};
+use crate::queue::format::paths::QueuePaths;
+use crate::queue::sharded::shards::Child;
 
 /// The times that tell a delayed item from one with an id, whose name has the same format: the
 /// years 2001 to 2191, in milliseconds since 1970.

@@ -7,8 +7,8 @@ use std::task::{Context, Poll};
 use futures::stream::{BoxStream, Stream, StreamExt};
 use znode::__private::yield_at_end;
 
-use super::delivery::Delivery;
 use crate::error::RecipeError;
+use crate::queue::acked::delivery::Delivery;
 
 /// A stream of the items that a worker takes from a queue, one after the other; see
 /// [`Queue::deliveries`](crate::Queue::deliveries). For a

@@ -1,5 +1,8 @@
 //! `take`, `try_take` and `take_timeout` of all kinds of queues: how long a call polls which take.
 
+pub(super) mod pending_takes;
+pub(super) mod unreturned;
+
 use std::future::poll_fn;
 use std::iter::from_fn;
 use std::pin::pin;
@@ -12,10 +15,10 @@ use futures::future::{BoxFuture, FutureExt, OptionFuture};
 use tokio::time::Instant;
 use znode::__private::ClientInternals;
 
-use super::backlog::Role;
-use super::delivery::Delivery;
-use super::pending_takes::{Claiming, PendingTakes, RunningTake, Taken};
+use self::pending_takes::{Claiming, PendingTakes, RunningTake, Taken};
 use crate::error::RecipeError;
+use crate::queue::acked::delivery::Delivery;
+use crate::queue::search::backlog::Role;
 use crate::support::per_session::{PerSession, SessionState};
 use crate::support::recipe_span::RecipeSpan;
 use crate::support::short_limits::{REPLY_TIME, is_short};

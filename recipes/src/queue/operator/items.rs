@@ -9,8 +9,10 @@ use znode::{Client, ErrorKind, SessionId, Stat};
 
 use super::{Entry, StoredQueue};
 use crate::error::RecipeError;
-use crate::queue::names::Order;
-use crate::queue::{claim, delays, payload};
+use crate::queue::acked::claim;
+use crate::queue::format::names::Order;
+use crate::queue::format::payload;
+use crate::queue::search::delays;
 use crate::support::runtime::wall_clock_ms;
 
 /// The node of an item, as it was read.

@@ -15,9 +15,9 @@ use znode::{Acl, Client, CreateMode, Error, ErrorKind, Op, Perms, Version};
 use super::items::read_if_exists;
 use super::{Entry, StoredQueue, describe, exists};
 use crate::error::RecipeError;
-use crate::queue::claim::create_and_delete;
-use crate::queue::names::Order;
-use crate::queue::put::or_exhausted;
+use crate::queue::acked::claim::create_and_delete;
+use crate::queue::acked::put::or_exhausted;
+use crate::queue::format::names::Order;
 use crate::support::retry::empty_if_no_node;
 
 /// The maximum number of items that are read at once, and moved in one transaction.

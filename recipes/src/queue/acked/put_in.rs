@@ -1,0 +1,113 @@
+//! An item that a transaction puts together with its other writes.
+
+use znode::__private::{as_sent_by, transaction_client, yield_on_error};
+use znode::{Client, CreateMode, ErrorKind, Op, OpResult, Retries, TransactionContext};
+
+use super::put::{check_sequence_numbers, or_exhausted};
+use super::room::Room;
+use crate::error::RecipeError;
+use crate::joint;
+use crate::queue::format::paths::QueuePaths;
+use crate::queue::{Item, Queue};
+
+/// The creation of an item, by a session that need not be that of the queue's handle.
+#[derive(Clone)]
+pub(crate) struct Put {
+    paths: QueuePaths,
+    capacity: Option<usize>,
+    pub(crate) op: Op,
+}
+
+impl Queue {
+    /// Puts an item into the queue when the transaction `tx` is committed: together with its other
+    /// writes, or not at all. The items of one transaction keep their order.
+    ///
+    /// ```no_run
+    /// # use znode_recipes::{Queue, RecipeError, Term};
+    /// # async fn example(term: Term, jobs: Queue) -> Result<(), RecipeError> {
+    /// // Only the leader can put this item.
+    /// term.client().transact(async |tx| jobs.put_in(&tx, "send the invoices").await).await
+    /// # }
+    /// ```
+    ///
+    /// If the queue is [full](Self::with_capacity), the commit waits until there is room for one
+    /// item, unless the transaction acknowledges an item of this queue. If the queue does not exist,
+    /// the commit first creates it and its parents. They stay even if the transaction then fails.
+    ///
+    /// The queue must belong to the same ensemble as the transaction, whose session creates the
+    /// item. The item gets the ACL and the compression of this handle's client.
+    ///
+    /// # Errors
+    /// - `InvalidPath`;
+    /// - `InvalidArgument` if this queue does not support the item's priority, delay or id, or if
+    ///   its client has another chroot than the transaction.
+    ///
+    /// The commit can fail with the other errors of [`put`](Self::put).
+    ///
+    /// # Cancel safety
+    /// Cancel safe: it sends nothing.
+    pub async fn put_in(
+        &self,
+        tx: &TransactionContext,
+        item: impl Into<Item>,
+    ) -> Result<(), RecipeError> {
+        let joined = self.put_by(transaction_client(tx), &item.into()).and_then(|put| {
+            joint::join(tx, &self.0.settings().paths.client, self.path(), |parts| parts.put(put))
+        });
+        yield_on_error(joined).await
+    }
+
+    /// Prepares the creation of `item` by the session of `sender`.
+    pub(super) fn put_by(&self, sender: &Client, item: &Item) -> Result<Put, RecipeError> {
+        let queue = self.0.settings();
+        let paths = queue.paths.in_session_of(sender)?;
+        let (path, data) = queue.encode_item(item)?;
+        Put::new(paths, queue.capacity, path, &data)
+    }
+}
+
+impl Put {
+    /// `path` and `data` belong to the item's node. The server appends the sequence number.
+    pub(crate) fn new(
+        paths: QueuePaths,
+        capacity: Option<usize>,
+        path: String,
+        data: &[u8],
+    ) -> Result<Self, RecipeError> {
+        let create = Op::create(path, data, CreateMode::PersistentSequential);
+        let op = as_sent_by(&paths.client, create).map_err(|error| paths.failed(error))?;
+        Ok(Self { paths, capacity, op })
+    }
+
+    /// Returns the room that the item needs. It needs none in the queue at `acknowledged`, where it
+    /// only replaces another item.
+    pub(crate) fn room(&self, acknowledged: Option<&str>) -> Option<Room> {
+        let capacity = self.capacity.filter(|_| acknowledged != Some(&self.paths.path));
+        Room::new(&self.paths, capacity, 1)
+    }
+
+    /// Logs a warning if the item has a bad sequence number. It cannot be taken back, because the
+    /// rest of its transaction stands.
+    pub(crate) fn check_results(&self, results: &[OpResult]) {
+        check_sequence_numbers(&self.paths, results);
+    }
+
+    /// Creates the queue, if the server has refused the item because that is missing.
+    ///
+    /// # Errors
+    /// The `refusal` if it has another cause, or if `retries` are used up.
+    pub(crate) async fn recover(
+        &self,
+        refusal: znode::Error,
+        retries: &mut Retries,
+    ) -> Result<(), RecipeError> {
+        let is_missing = refusal.kind() == ErrorKind::NoNode;
+        let error = or_exhausted(&self.paths, self.paths.failed(refusal));
+        if !is_missing {
+            return Err(error);
+        }
+
+        retries.pause(&self.paths.client, error).await?;
+        self.paths.create_nodes().await
+    }
+}
