@@ -41,7 +41,7 @@ pub use crate::ops::identities::has_identity;
 pub use crate::ops::multi_read::check_permissions;
 pub use crate::ops::{
     ChildNames, as_sent_by, check_transaction, child_names, child_names_watched, get_nullable_data,
-    is_check, op_len, with_null_data,
+    op_len, with_null_data,
 };
 pub use crate::types::backoff::Backoff;
 pub use crate::types::container_acl::{is_marked_acl, marked_acl, unmarked_acl};

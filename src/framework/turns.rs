@@ -2,12 +2,12 @@
 //!
 //! Of all calls that have read the same version of a node, only one can write. The calls that pile
 //! up in a stall would retry together, and their requests would delay each other so much that the
-//! pile keeps growing. So after a conflict, a call waits in a line, whose first call retries alone.
+//! pile keeps growing. So after a conflict, a call needs one of a few turns, and waits in line for it.
 //!
-//! A turn only prevents conflicts, and versions keep each write safe without it. So the next call
-//! goes on if the holder is late, for example because its future is not polled.
+//! A turn only prevents conflicts, and versions keep each write safe without it. So the next calls go
+//! on if the holders are late, for example because their futures are not polled.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -16,10 +16,13 @@ use tokio::time::Instant;
 
 use crate::client::Client;
 use crate::client::internals::ClientInternals;
-use crate::error::{Error, ErrorKind};
 use crate::io::task::Runtime;
 
-/// The time in which the holder of a turn must finish an attempt and its backoff.
+/// The number of turns at one node. A single turn would allow only one write in two round trips,
+/// half of what overlapping calls can reach, and a slow closure would hold up all other calls.
+const TURNS: usize = 16;
+
+/// The time in which some holder of a turn must finish an attempt and its backoff.
 const ATTEMPT_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// A call's place in the line of a node. Dropping it lets the next call go on.
@@ -42,106 +45,74 @@ struct State {
 }
 
 struct Line {
-    /// The ticket of the call that has the turn.
-    holder: u64,
-    /// The time from which the holder is late.
+    /// The tickets of the calls that have a turn.
+    holders: BTreeSet<u64>,
+    /// The time from which the holders are late.
     due_at: Instant,
-    /// The calls behind the holder. A call goes on when its sender is dropped.
+    /// The calls without a turn. A call goes on when its sender is dropped.
     waiting: BTreeMap<u64, oneshot::Sender<()>>,
-    /// How many calls go on if the holder is late. This doubles with each late holder in a row, so
-    /// that a thousand calls that are not polled delay the others only ten times.
-    batch: usize,
+    /// The number of turns. It doubles each time that the holders are late, until one of them
+    /// finishes. So a thousand calls that are not polled delay the others only six times.
+    turns: usize,
 }
 
 impl Turn {
-    /// Waits for a turn at a node if other calls of the session already take turns there.
-    ///
-    /// # Errors
-    /// As [`take`](Self::take).
-    pub(super) async fn take_if_contended(
-        client: &Client,
-        op: &'static str,
-        path: &str,
-    ) -> Result<Option<Self>, Error> {
-        let lines = client.session_local::<Lines>();
-        let is_contended = lines.state().by_path.contains_key(&*client.chroot.full(path));
-        if !is_contended {
-            return Ok(None);
-        }
-        // Boxed, because few calls get here.
-        Box::pin(Self::wait(client, op, path)).await.map(Some)
-    }
-
     /// Makes `turn` a turn at the node at which its call has had a conflict. Waits for that turn,
-    /// unless the call has it already.
-    ///
-    /// # Errors
-    /// `Timeout` if the client's deadline passes first.
-    pub(super) async fn take(
-        turn: &mut Option<Self>,
-        client: &Client,
-        op: &'static str,
-        path: &str,
-    ) -> Result<(), Error> {
-        if turn.as_ref().is_some_and(|turn| turn.path == client.chroot.full(path) && turn.renew()) {
-            return Ok(());
+    /// unless the call has it already, but no longer than the client's deadline for a request.
+    pub(super) async fn take(turn: &mut Option<Self>, client: &Client, path: &str) {
+        let path = client.chroot.full(path);
+        if turn.as_ref().is_some_and(|turn| turn.path == path && turn.renew()) {
+            return;
         }
 
         // Two calls must not wait for each other's turns.
         *turn = None;
-        *turn = Some(Box::pin(Self::wait(client, op, path)).await?);
-        Ok(())
-    }
-
-    async fn wait(client: &Client, op: &'static str, path: &str) -> Result<Self, Error> {
-        let (turn, called) = Self::join(client, path);
-        let waiting = turn.until_called(called);
+        let (new, called) = Self::join(client, path.into_owned());
+        // Boxed, because few calls get here.
+        let waiting = Box::pin(turn.insert(new).until_called(called));
         match client.deadline {
-            Some(timeout) => (client.runtime().timeout(timeout, waiting).await)
-                .map_err(|_| Error::refused(op, ErrorKind::Timeout).with_path(Some(path)))?,
+            Some(timeout) => client.runtime().timeout(timeout, waiting).await.unwrap_or_default(),
             None => waiting.await,
         }
-        Ok(turn)
     }
 
     /// Joins the line of a node. The receiver resolves when the call may go on.
-    fn join(client: &Client, path: &str) -> (Self, oneshot::Receiver<()>) {
+    fn join(client: &Client, path: String) -> (Self, oneshot::Receiver<()>) {
         let lines = client.session_local::<Lines>();
         let runtime = client.runtime().clone();
-        let path = client.chroot.full(path).into_owned();
         let (caller, called) = oneshot::channel();
 
         let mut state = lines.state();
         let ticket = state.next_ticket;
         state.next_ticket += 1;
-        if let Some(line) = state.by_path.get_mut(&path) {
-            line.waiting.insert(ticket, caller);
+        let line = state.by_path.entry(path.clone()).or_insert_with(|| Line::new(runtime.now()));
+        if line.holders.len() < line.turns {
+            line.holders.insert(ticket);
         } else {
-            let due_at = runtime.now() + ATTEMPT_TIME_MAX;
-            let line = Line { holder: ticket, due_at, waiting: BTreeMap::new(), batch: 1 };
-            state.by_path.insert(path.clone(), line);
+            line.waiting.insert(ticket, caller);
         }
         drop(state);
         (Self { lines, runtime, path, ticket }, called)
     }
 
-    /// Waits until this call may go on, and meanwhile replaces each holder that is late.
+    /// Waits until this call may go on, and meanwhile replaces the holders whenever they are late.
     async fn until_called(&self, mut called: oneshot::Receiver<()>) {
-        while let Some(due_at) = self.replace_late_holder()
+        while let Some(due_at) = self.replace_late_holders()
             && self.runtime.timeout_at(due_at, &mut called).await.is_err()
         {}
     }
 
-    /// Returns from when the holder is late, or `None` if this call no longer waits.
-    fn replace_late_holder(&self) -> Option<Instant> {
+    /// Returns from when the holders are late, or `None` if this call no longer waits.
+    fn replace_late_holders(&self) -> Option<Instant> {
         let now = self.runtime.now();
         let mut state = self.lines.state();
         let line = state.by_path.get_mut(&self.path)?;
 
         let mut callers = Vec::new();
-        if now >= line.due_at {
+        if now >= line.due_at && !line.waiting.is_empty() {
+            line.holders.clear();
+            line.turns = line.turns.saturating_mul(2);
             callers = line.advance(now);
-            line.batch = line.batch.saturating_mul(2);
         }
         let due_at = line.waiting.contains_key(&self.ticket).then_some(line.due_at);
 
@@ -151,10 +122,11 @@ impl Turn {
         due_at
     }
 
-    /// Gives the holder the time for another attempt. Returns `false` if it has been replaced.
+    /// Gives the holders the time for another attempt. Returns `false` if this one was replaced.
     fn renew(&self) -> bool {
         let mut state = self.lines.state();
-        let line = state.by_path.get_mut(&self.path).filter(|line| line.holder == self.ticket);
+        let line = state.by_path.get_mut(&self.path);
+        let line = line.filter(|line| line.holders.contains(&self.ticket));
         line.map(|line| line.due_at = self.runtime.now() + ATTEMPT_TIME_MAX).is_some()
     }
 }
@@ -165,10 +137,10 @@ impl Drop for Turn {
         let Some(line) = state.by_path.get_mut(&self.path) else { return };
 
         let mut callers = Vec::from_iter(line.waiting.remove(&self.ticket));
-        if line.holder == self.ticket {
-            line.batch = 1;
+        if line.holders.remove(&self.ticket) {
+            line.turns = TURNS;
             callers = line.advance(self.runtime.now());
-            if callers.is_empty() {
+            if line.holders.is_empty() {
                 state.by_path.remove(&self.path);
             }
         }
@@ -184,13 +156,18 @@ impl Lines {
 }
 
 impl Line {
-    /// Removes and returns the next batch of calls. The last of them is the new holder.
+    fn new(now: Instant) -> Self {
+        let due_at = now + ATTEMPT_TIME_MAX;
+        Self { holders: BTreeSet::new(), due_at, waiting: BTreeMap::new(), turns: TURNS }
+    }
+
+    /// Gives the free turns to the first waiting calls, and returns these.
     fn advance(&mut self, now: Instant) -> Vec<oneshot::Sender<()>> {
         let mut callers = Vec::new();
-        while callers.len() < self.batch
+        while self.holders.len() < self.turns
             && let Some((ticket, caller)) = self.waiting.pop_first()
         {
-            self.holder = ticket;
+            self.holders.insert(ticket);
             callers.push(caller);
         }
         self.due_at = now + ATTEMPT_TIME_MAX;

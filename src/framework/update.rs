@@ -14,8 +14,6 @@ use crate::error::{Error, ErrorKind};
 use crate::ops::{Op, OpResult};
 use crate::proto::{Stat, Version};
 
-const NAME: &str = "update";
-
 /// The maximum number of attempts of one update. An attempt fails only if another client has
 /// written, so the clients together always make progress.
 const ATTEMPTS_MAX: u32 = 100;
@@ -32,9 +30,8 @@ impl Client {
     /// conflict on, it backs off before each attempt, for a fraction of a second. So if other
     /// clients write the node almost constantly, the call can take seconds.
     ///
-    /// After a conflict, the calls of one session for that node take turns, so that they do not
-    /// make each other retry. Each turn takes two round trips. A call whose future is not polled
-    /// delays the others by a second.
+    /// Only a few calls of one session retry at the same node at a time, and the others wait for
+    /// their turns. So the calls that pile up in a stall do not keep each other from succeeding.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
@@ -75,7 +72,7 @@ impl Client {
         path: &str,
         mut change: impl FnMut(&Bytes) -> Result<D, Error>,
     ) -> Result<Stat, Error> {
-        let mut turn = Turn::take_if_contended(self, NAME, path).await?;
+        let mut turn = None;
         let mut read = self.retry_idempotent(|| self.get_data(path)).await;
         let mut is_synced = false;
         let policy = RetryPolicy::exponential(BACKOFF_MIN, BACKOFF_MAX);
@@ -94,7 +91,7 @@ impl Client {
 
                     // Another client has written first, or the node may have been replaced.
                     if matches!(error.kind(), ErrorKind::BadVersion | ErrorKind::NoNode) {
-                        Turn::take(&mut turn, self, NAME, path).await?;
+                        Turn::take(&mut turn, self, path).await;
                         conflicts.pause(self, error).await?;
                     } else if !denials
                         .should_retry(self, path, &stat, KeptBy::Anchor, &error)

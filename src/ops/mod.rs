@@ -45,6 +45,6 @@ pub use create::Created;
 pub use data::get_nullable_data;
 pub use default_watch::DefaultWatch;
 pub use multi::size::{check_transaction, op_len};
-pub use multi::{Op, OpResult, as_sent_by, is_check, with_null_data};
+pub use multi::{Op, OpResult, as_sent_by, with_null_data};
 pub use multi_read::{ReadOp, ReadResult};
 pub use watch::AddWatchMode;

@@ -381,8 +381,3 @@ pub fn as_sent_by(client: &Client, mut op: Op) -> Result<Op, Error> {
     }
     Ok(op)
 }
-
-/// Returns whether an operation changes nothing.
-pub fn is_check(op: &Op) -> bool {
-    matches!(op.verb, Verb::Check { .. })
-}

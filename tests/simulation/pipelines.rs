@@ -478,3 +478,87 @@ fn closure_that_hangs_after_a_conflict_keeps_neither_a_turn_nor_room() {
         assert_eq!(timeout(2 * SECOND, others).await.unwrap().unwrap(), (5, ()));
     });
 }
+
+#[test]
+fn transaction_creates_a_record_together_with_a_queue_and_a_counter_below_it() {
+    simulate(|world| async move {
+        let [client] = connect(&world).await;
+        let jobs = Queue::new(&client, "/tenant/queues/jobs");
+        let count = Counter::<i64>::new(&client, "/tenant/stats/count");
+
+        let welcome = new_order(&client).await.ack_in_transaction(async |tx| {
+            let is_new = tx.get("/tenant").await?.is_none();
+            if is_new {
+                assert_eq!(tx.get(count.path()).await?, None);
+                tx.set("/tenant", "7");
+                jobs.put_in(&tx, "welcome").await?;
+                count.add_in(&tx, 1).await?;
+            }
+            Ok(is_new)
+        });
+        assert!(welcome.await.unwrap());
+        assert_eq!((stored(&client, "/tenant").await, count.get().await.unwrap()), (7, 1));
+        assert_eq!(jobs.take().await.unwrap().data(), b"welcome");
+    });
+}
+
+#[test]
+fn transactions_with_a_common_record_and_three_counters_do_not_stall() {
+    simulate(|world| async move {
+        let clients = connect::<3>(&world).await;
+        let process = async |client: &Client| {
+            let counters = ["/a", "/b", "/c"].map(|path| Counter::<i64>::new(client, path));
+            let task = async |_| {
+                for _ in 0..30 {
+                    let adding = client.try_transact(async |tx| {
+                        increment(&tx, "/record").await?;
+                        for counter in &counters {
+                            counter.add_in(&tx, 1).await?;
+                        }
+                        Ok::<_, RecipeError>(())
+                    });
+                    adding.await.unwrap();
+                }
+            };
+            join_all((0..3).map(task)).await;
+        };
+        join_all(clients.iter().map(process)).await;
+
+        assert_eq!(total(&clients[0], "/c").await, 270);
+        assert!(world.elapsed() < 15 * SECOND, "{:?}", world.elapsed());
+    });
+}
+
+#[test]
+fn released_lock_ends_the_wait_for_a_full_queue() {
+    simulate(|world| async move {
+        let [client] = connect(&world).await;
+        let jobs = Queue::new(&client, "/jobs").with_capacity(1);
+        jobs.put("old").await.unwrap();
+        let guard = Mutex::new(&client, "/lock").lock().await.unwrap();
+        let writer = guard.client();
+
+        let mut putting = pin!(writer.transact(async |tx| jobs.put_in(&tx, "new").await));
+        assert!(timeout(SECOND, &mut putting).await.is_err());
+        guard.release().await.unwrap();
+        assert!(is_lock_lost(&putting.await.unwrap_err()));
+    });
+}
+
+#[test]
+fn deleted_queue_is_no_proof_of_a_lost_commit() {
+    simulate(|world| async move {
+        let [client, operator] = connect(&world).await;
+        let order = new_order(&client).await;
+        for path in ["/orders", "/orders-locks"] {
+            operator.delete_all(path).await.unwrap();
+        }
+
+        world.apply(Fault::CutAtRequest(0, world.requests(0) + 1)).await;
+        let booking = order.ack_in_transaction(async |tx| {
+            tx.create("/record", "1", CreateMode::Persistent);
+            Ok(())
+        });
+        assert_eq!(booking.await.unwrap_err().outcome(), Outcome::Unknown);
+    });
+}

@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
 
 use futures::future::join_all;
-use tokio::time::{interval, timeout};
+use tokio::time::{interval, sleep, timeout};
 use znode::{Client, CreateMode, ErrorKind, Outcome, Version};
 use znode_testing::{ClusterSpec, Fault, Simulation};
 
@@ -146,5 +146,34 @@ fn transactions_that_only_read_the_changed_node_retry_side_by_side() {
 
         assert_eq!(client.get_data("/copy-29").await.unwrap().0, "new");
         assert!(world.elapsed() - since < SECOND / 4, "{:?}", world.elapsed() - since);
+    });
+}
+
+/// The calls overlap, and so write more often than once in two round trips. One of them conflicts.
+#[test]
+fn conflict_leaves_no_backlog_of_updates() {
+    Simulation::new(1).cluster(ClusterSpec::new(1)).without_sockets().run(|world| async move {
+        let client = world.connect().await.unwrap();
+        world.apply(Fault::SlowLink(0, SECOND / 100)).await;
+        client.create("/n", "", CreateMode::Persistent).await.unwrap();
+        let since = world.elapsed();
+
+        let update = async |number: u32| {
+            sleep(number * SECOND / 35).await; // virtual: the clock is paused
+            client.update("/n", Clone::clone).await.unwrap();
+        };
+        join_all((0..350).chain([0]).map(update)).await;
+        assert!(world.elapsed() - since < 11 * SECOND, "{:?}", world.elapsed() - since);
+    });
+}
+
+#[test]
+fn deadline_of_requests_does_not_end_a_call_that_waits_for_its_turn() {
+    Simulation::new(1).without_sockets().run(|world| async move {
+        let client = world.connect().await.unwrap().with_deadline(SECOND / 2);
+        world.apply(Fault::SlowLink(0, SECOND / 100)).await;
+        client.create("/n", "", CreateMode::Persistent).await.unwrap();
+        let results = join_all((0..60).map(|_| client.update("/n", Clone::clone))).await;
+        assert!(results.iter().all(Result::is_ok));
     });
 }

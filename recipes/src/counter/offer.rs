@@ -7,7 +7,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::{mpsc, oneshot};
-use znode::__private::{as_sent_by, with_caller_index};
+use znode::__private::as_sent_by;
 use znode::{Client, Error, ErrorKind, Op, OpResult, Version};
 
 use super::calls::{Change, Decision, Function};
@@ -93,6 +93,11 @@ impl Addition {
         self.cell.path()
     }
 
+    /// Returns the counter's client, in the session of the transaction.
+    pub(crate) fn client(&self) -> &Client {
+        self.cell.client()
+    }
+
     /// Appends a further addition to the same counter.
     pub(crate) fn merge(&mut self, other: Self) {
         self.functions.extend(other.functions);
@@ -153,9 +158,9 @@ impl Offering {
         self.decide(Verdict::Sent(Ok(committed)));
     }
 
-    /// Reports that a server has refused the offer's operation with this index.
-    pub(crate) fn refused(&mut self, index: usize, error: &Error) {
-        self.decide(Verdict::Sent(Err(with_caller_index(error, index).into())));
+    /// Reports that a server has refused one of the offer's operations.
+    pub(crate) fn refused(&mut self, error: Error) {
+        self.decide(Verdict::Sent(Err(error.into())));
     }
 
     fn decide(&mut self, verdict: Verdict) {

@@ -4,20 +4,23 @@
 //! The checks of the locks come first, so that a lost lock is reported before any of its effects.
 //! The closure's own writes follow, which may create the parents of the counters and items.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::future::pending;
 use std::ops::Range;
+use std::slice;
 
-use znode::__private::{ClientInternals, CommitError, is_check, with_caller_index};
-use znode::{Client, Error, Op, OpResult};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use znode::__private::{ClientInternals, CommitError, is_parent_missing, with_caller_index};
+use znode::{Client, Error, ErrorKind, Op, OpResult};
 
 use super::holds::Holds;
+use super::parents::Parents;
 use super::parts::Parts;
-use crate::counter::Offering;
-use crate::error::RecipeError;
+use crate::counter::{Addition, Offering};
+use crate::error::{LockError, RecipeError};
 use crate::guard::GuardedClient;
 use crate::queue::{Delivery, Put};
-use crate::support::retry::races;
 
 /// The value that has begun a transaction, and whose session executes it.
 pub(crate) enum Sender {
@@ -46,7 +49,8 @@ struct Assembly<'a> {
 enum Owner<'a> {
     Guard(&'a GuardedClient),
     Closure,
-    Counter(&'a str),
+    Parent(Client),
+    Counter(&'a Addition),
     Put(&'a Put),
 }
 
@@ -59,12 +63,15 @@ pub(super) async fn commit(
     ops: &[Op],
     witnesses: Option<&str>,
 ) -> Result<(), CommitError> {
-    check_counters(parts, ops).map_err(ended)?;
-    holds.enter_rooms(sender.client().runtime()).await.map_err(ended)?;
+    tokio::select! {
+        biased;
+        entered = holds.enter_rooms(sender.client().runtime()) => entered.map_err(ended)?,
+        lost = until_lost(sender, parts) => return Err(ended(lost)),
+    }
 
-    let mut missing_queues = BTreeMap::new();
+    let mut parents = Parents::default();
     loop {
-        let assembly = Assembly::new(parts, holds, ops).await.map_err(ended)?;
+        let assembly = Assembly::new(parts, holds, &parents, ops).await.map_err(ended)?;
         for guard in &parts.guards {
             guard.check_held().map_err(ended)?;
         }
@@ -79,40 +86,66 @@ pub(super) async fn commit(
             Err(Failure::Final(error)) => return Err(ended(error)),
         };
 
-        match assembly.owners.iter().find(|(range, _)| range.contains(&index)) {
-            Some((_, Owner::Guard(guard))) => return Err(ended(guard.refused(error))),
-            Some((range, Owner::Closure)) => {
-                return Err(CommitError::OfMulti(with_caller_index(&error, index - range.start)));
-            }
-            Some((range, Owner::Counter(path))) => {
-                // The counter may wait for a new turn, and turns are taken in the order of paths.
-                holds.offerings.retain(|other, _| other.as_str() <= *path);
-                if let Some(offering) = holds.offerings.get_mut(*path) {
-                    offering.refused(index - range.start, &error);
-                }
-            }
-            Some((range, Owner::Put(put))) => {
-                let retries = missing_queues.entry(range.start).or_insert_with(races);
-                put.recover(error, retries).await.map_err(ended)?;
-            }
-            // The witness of `transact_proven` follows all other operations.
-            None => return Err(ended(error)),
+        // The witness of `transact_proven` follows all other operations, and has no owner.
+        let owner = assembly.owners.into_iter().find(|(range, _)| range.contains(&index));
+        let Some((range, owner)) = owner else { return Err(ended(error)) };
+        let error = with_caller_index(&error, index - range.start);
+        if matches!(owner, Owner::Closure) {
+            return Err(CommitError::OfMulti(error));
         }
+        recover(owner, error, holds, &mut parents).await.map_err(ended)?;
     }
 }
 
-/// Refuses a write of the closure to a counter that it also adds to. The addition would fail for ever.
-fn check_counters(parts: &Parts, ops: &[Op]) -> Result<(), RecipeError> {
-    match ops.iter().find(|op| !is_check(op) && parts.additions.contains_key(op.path())) {
-        Some(op) => {
-            let what = "a transaction that adds to a counter must leave its node to `add_in`";
-            Err(RecipeError::invalid_argument(op.path(), what))
+/// Prepares the next commit, after a server has refused an operation of `owner`.
+///
+/// # Errors
+/// The error of the part, if that cannot recover.
+async fn recover(
+    owner: Owner<'_>,
+    refusal: Error,
+    holds: &mut Holds,
+    parents: &mut Parents,
+) -> Result<(), RecipeError> {
+    let path = refusal.path().unwrap_or_default();
+    let missing = znode::path::parent(path).filter(|_| is_parent_missing(&refusal));
+    match (owner, missing) {
+        (Owner::Put(put), Some(_)) => {
+            for path in put.prepare_queue().await? {
+                parents.add(put.client(), path, &refusal).await?;
+            }
         }
-        None => Ok(()),
+        (Owner::Counter(addition), Some(path)) => {
+            parents.add(addition.client(), path, &refusal).await?;
+        }
+        (Owner::Parent(client), Some(path)) => parents.add(&client, path, &refusal).await?,
+        (Owner::Parent(_), None) if refusal.kind() == ErrorKind::NodeExists => parents.remove(path),
+        (Owner::Counter(addition), None) => {
+            // The counter may wait for a new turn, and turns are taken in the order of paths.
+            holds.offerings.retain(|other, _| other.as_str() <= addition.path());
+            if let Some(offering) = holds.offerings.get_mut(addition.path()) {
+                offering.refused(refusal);
+            }
+        }
+        (Owner::Put(put), None) => return Err(put.refused(refusal)),
+        (Owner::Guard(guard), _) => return Err(guard.refused(refusal).into()),
+        (Owner::Parent(_) | Owner::Closure, _) => return Err(refusal.into()),
+    }
+    Ok(())
+}
+
+/// Waits until one of the transaction's locks is lost.
+async fn until_lost(sender: &Sender, parts: &Parts) -> LockError {
+    let own = if let Sender::Guard(guard) = sender { Some(guard) } else { None };
+    let mut losses: FuturesUnordered<_> =
+        parts.guards.iter().chain(own).map(GuardedClient::until_lost).collect();
+    match losses.next().await {
+        Some(error) => error,
+        None => pending().await,
     }
 }
 
-fn ended(error: impl Into<RecipeError>) -> CommitError {
+pub(super) fn ended(error: impl Into<RecipeError>) -> CommitError {
     CommitError::Final(error.into().into_carrier())
 }
 
@@ -160,22 +193,30 @@ impl Sender {
 
 impl<'a> Assembly<'a> {
     /// Waits for the offers of the counters, and puts all operations in their order.
-    async fn new(parts: &'a Parts, holds: &mut Holds, ops: &[Op]) -> Result<Self, RecipeError> {
+    async fn new(
+        parts: &'a Parts,
+        holds: &mut Holds,
+        parents: &Parents,
+        ops: &[Op],
+    ) -> Result<Self, RecipeError> {
         let mut assembly = Self::default();
         for guard in &parts.guards {
             assembly.push(Owner::Guard(guard), guard.checks());
         }
         assembly.push(Owner::Closure, ops);
+        for (client, creation) in parents.creations() {
+            assembly.push(Owner::Parent(client.clone()), slice::from_ref(creation));
+        }
 
         for (path, addition) in &parts.additions {
             let offering = match holds.offerings.entry(path.clone()) {
                 Entry::Occupied(entry) => entry.into_mut(),
                 Entry::Vacant(entry) => entry.insert(Offering::begin(addition)?),
             };
-            assembly.push(Owner::Counter(path), offering.ops().await?);
+            assembly.push(Owner::Counter(addition), offering.ops().await?);
         }
         for put in &parts.puts {
-            assembly.push(Owner::Put(put), std::slice::from_ref(&put.op));
+            assembly.push(Owner::Put(put), slice::from_ref(&put.op));
         }
         Ok(assembly)
     }
@@ -191,7 +232,9 @@ impl<'a> Assembly<'a> {
         for (range, owner) in &self.owners {
             let own = results.get(range.clone());
             match owner {
-                Owner::Counter(path) if let Some(offering) = holds.offerings.get_mut(*path) => {
+                Owner::Counter(added)
+                    if let Some(offering) = holds.offerings.get_mut(added.path()) =>
+                {
                     offering.written(own);
                 }
                 Owner::Put(put) => put.check_results(own.unwrap_or_default()),

@@ -33,19 +33,19 @@ pub(super) struct KeptHolds {
 }
 
 impl Holds {
-    /// Returns the `kept` holds if they are those that `parts` need, and otherwise none. To wait for
-    /// some while it has others, a transaction would have to leave the common order.
+    /// Returns those of the `kept` holds that `parts` need first. A transaction must not wait for one
+    /// hold while it has a later one in the common order.
     pub(super) fn for_parts(parts: &Parts, acknowledged: Option<&str>, kept: Option<Self>) -> Self {
         let rooms = parts.rooms(acknowledged);
         let size = |room: &Room| (room.path().to_owned(), room.items);
-        let fitting = kept.filter(|kept| {
-            kept.rooms.iter().map(size).eq(rooms.iter().map(size))
-                && kept.offerings.keys().eq(parts.additions.keys())
-        });
+        let fitting = kept.filter(|kept| kept.rooms.iter().map(size).eq(rooms.iter().map(size)));
         let Some(mut kept) = fitting else {
             return Self { rooms, admissions: Vec::new(), offerings: BTreeMap::new() };
         };
 
+        // The first counter may have to wait for a new turn.
+        let first = parts.additions.first_key_value();
+        kept.offerings.retain(|path, _| first.is_some_and(|(first, _)| first == path));
         for (offering, addition) in kept.offerings.values_mut().zip(parts.additions.values()) {
             offering.repeat_with(addition);
         }

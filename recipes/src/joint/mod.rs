@@ -7,13 +7,16 @@
 //! |---|---|
 //! | `parts` | what the recipes have added to one attempt |
 //! | `holds` | the room in queues and the turns at counters, for which a commit waits |
+//! | `parents` | the missing parents of items and counters, which the commit creates |
 //! | `commit` | sends the transaction, and passes each refusal to the part that has caused it |
 
 mod commit;
 mod holds;
+mod parents;
 mod parts;
 
 use std::any::Any;
+use std::future::ready;
 
 use futures::future::{BoxFuture, FutureExt};
 use znode::__private::{
@@ -21,8 +24,8 @@ use znode::__private::{
 };
 use znode::{Client, Op, TransactionContext};
 
-use self::commit::commit;
 pub(crate) use self::commit::{Failure, Sender};
+use self::commit::{commit, ended};
 use self::holds::{Holds, KeptHolds};
 use self::parts::Parts;
 use crate::error::RecipeError;
@@ -117,8 +120,15 @@ impl Extension for Joint {
     fn commit<'a>(
         &'a mut self,
         ops: Vec<Op>,
+        is_written: &(dyn Fn(&str) -> bool + Sync),
         witnesses: Option<&'a str>,
     ) -> BoxFuture<'a, Result<(), CommitError>> {
+        // The closure's write would make the addition fail for ever.
+        if let Some(path) = self.parts.additions.keys().find(|path| is_written(path)) {
+            let what = "a transaction that adds to a counter must leave its node to `add_in`";
+            return ready(Err(ended(RecipeError::invalid_argument(path, what)))).boxed();
+        }
+
         let mut sender = self.sender.take().expect("a dropped commit ends its transaction");
         let runtime = sender.client().runtime().clone();
         let parts = self.parts.clone();

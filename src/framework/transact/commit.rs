@@ -89,8 +89,9 @@ impl Client {
                 return Ok(Commit::Done);
             }
 
+            let is_written = |path: &str| attempt.writes_to(path);
             let error = match (&mut extension, witnesses) {
-                (Some(extension), _) => match extension.commit(ops, witnesses).await {
+                (Some(extension), _) => match extension.commit(ops, &is_written, witnesses).await {
                     Ok(()) => None,
                     Err(CommitError::OfMulti(error)) => Some(error),
                     Err(CommitError::Final(error)) => return Err(late_error.unwrap_or(error)),

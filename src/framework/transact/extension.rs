@@ -20,11 +20,13 @@ pub trait Extension: Any + Send {
     /// Returns whether the extension writes, and does not only check.
     fn writes(&self) -> bool;
 
-    /// Executes `ops` in one transaction with the extension's own operations. `witnesses` is the
-    /// argument of [`Client::transact_proven`].
+    /// Executes `ops` in one transaction with the extension's own operations. `is_written` says
+    /// whether they change the node at a path, and do not only check it. `witnesses` is the argument
+    /// of [`Client::transact_proven`].
     fn commit<'a>(
         &'a mut self,
         ops: Vec<Op>,
+        is_written: &(dyn Fn(&str) -> bool + Sync),
         witnesses: Option<&'a str>,
     ) -> BoxFuture<'a, Result<(), CommitError>>;
 

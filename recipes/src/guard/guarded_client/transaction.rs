@@ -1,9 +1,11 @@
 //! Transactions that read, decide and write, and that only the holder of a lock can commit.
 
+use futures::future::select_all;
 use znode::{Op, OpResult, TransactionContext};
 
 use super::GuardedClient;
 use crate::error::{LockError, LockErrorKind, RecipeError};
+use crate::guard::Asker;
 use crate::guard::validity::Validity;
 use crate::joint::{self, Failure, Sender};
 
@@ -130,6 +132,12 @@ impl GuardedClient {
     pub(crate) fn check_held(&self) -> Result<(), LockError> {
         let lost = self.validities.iter().find_map(Validity::lost_unasked);
         lost.map_or(Ok(()), |reason| Err(LockError::lost(&self.lock, reason)))
+    }
+
+    /// Waits until a lock is known to be lost.
+    pub(crate) async fn until_lost(&self) -> LockError {
+        let losses = self.validities.iter().map(|lock| lock.loss_cell().lost(Asker::Library));
+        LockError::lost(&self.lock, select_all(losses).await.0)
     }
 
     /// Returns the operations that check the nodes of the locks.

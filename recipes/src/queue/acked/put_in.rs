@@ -1,7 +1,7 @@
 //! An item that a transaction puts together with its other writes.
 
 use znode::__private::{as_sent_by, transaction_client, yield_on_error};
-use znode::{Client, CreateMode, ErrorKind, Op, OpResult, Retries, TransactionContext};
+use znode::{Client, CreateMode, Op, OpResult, TransactionContext};
 
 use super::put::{check_sequence_numbers, or_exhausted};
 use super::room::Room;
@@ -13,7 +13,7 @@ use crate::queue::{Item, Queue};
 /// The creation of an item, by a session that need not be that of the queue's handle.
 #[derive(Clone)]
 pub(crate) struct Put {
-    paths: QueuePaths,
+    pub(super) paths: QueuePaths,
     capacity: Option<usize>,
     pub(crate) op: Op,
 }
@@ -32,7 +32,7 @@ impl Queue {
     ///
     /// If the queue is [full](Self::with_capacity), the commit waits until there is room for one
     /// item, unless the transaction acknowledges an item of this queue. If the queue does not exist,
-    /// the commit first creates it and its parents. They stay even if the transaction then fails.
+    /// the transaction creates it, with its parents.
     ///
     /// The queue must belong to the same ensemble as the transaction, whose session creates the
     /// item. The item gets the ACL and the compression of this handle's client.
@@ -92,22 +92,19 @@ impl Put {
         check_sequence_numbers(&self.paths, results);
     }
 
-    /// Creates the queue, if the server has refused the item because that is missing.
-    ///
-    /// # Errors
-    /// The `refusal` if it has another cause, or if `retries` are used up.
-    pub(crate) async fn recover(
-        &self,
-        refusal: znode::Error,
-        retries: &mut Retries,
-    ) -> Result<(), RecipeError> {
-        let is_missing = refusal.kind() == ErrorKind::NoNode;
-        let error = or_exhausted(&self.paths, self.paths.failed(refusal));
-        if !is_missing {
-            return Err(error);
-        }
+    /// Returns the error for a server's refusal of the item.
+    pub(crate) fn refused(&self, refusal: znode::Error) -> RecipeError {
+        or_exhausted(&self.paths, self.paths.failed(refusal))
+    }
 
-        retries.pause(&self.paths.client, error).await?;
-        self.paths.create_nodes().await
+    /// Prepares the creation of the missing queue, and returns the paths of its nodes.
+    pub(crate) async fn prepare_queue(&self) -> Result<[&str; 2], RecipeError> {
+        self.paths.delete_old_delays().await.map_err(|error| self.paths.failed(error))?;
+        Ok([&self.paths.path, &self.paths.claims])
+    }
+
+    /// Returns the queue's client, in the session of the transaction.
+    pub(crate) fn client(&self) -> &Client {
+        &self.paths.client
     }
 }

@@ -124,7 +124,7 @@ impl QueuePaths {
     /// Deletes the delays of an earlier queue at this path that was deleted. The items of the new
     /// queue get the same names, and would be delayed. Without permission to list the claims, this
     /// method does nothing.
-    async fn delete_old_delays(&self) -> Result<(), Error> {
+    pub(crate) async fn delete_old_delays(&self) -> Result<(), Error> {
         let client = &self.client;
         let read = client.retry_idempotent(|| {
             // Both requests are queued here, in this order, and take one round trip.

@@ -4,6 +4,7 @@ use std::pin::pin;
 use std::slice;
 
 use znode::__private::ClientInternals;
+use znode::ErrorKind;
 
 use super::Delivery;
 use crate::error::RecipeError;
@@ -90,7 +91,11 @@ impl Delivery {
                     put.check_results(&results);
                     return Ok(());
                 }
-                Err(Failure::Refused(_, refusal)) => put.recover(refusal, &mut retries).await?,
+                Err(Failure::Refused(_, refusal)) if refusal.kind() == ErrorKind::NoNode => {
+                    retries.pause(&self.paths.client, put.refused(refusal)).await?;
+                    put.paths.create_nodes().await?;
+                }
+                Err(Failure::Refused(_, refusal)) => return Err(put.refused(refusal)),
                 Err(Failure::Request(error)) => return Err(self.failed(error)),
                 Err(Failure::Final(error)) => return Err(error),
             }

@@ -7,6 +7,7 @@ use znode::{Client, ErrorKind, Op, OpResult, Outcome, TransactionContext};
 use super::{DELETIONS, Delivery};
 use crate::error::{RecipeError, RecipeErrorKind};
 use crate::joint::{self, Failure, Sender};
+use crate::queue::format::paths::QueuePaths;
 use crate::support::recipe_span::RecipeSpan;
 use crate::support::telemetry::DeliveryOutcome;
 
@@ -35,7 +36,11 @@ impl Delivery {
     ///
     /// The session of this delivery executes the transaction. The reads and writes of `body` have
     /// the chroot, the ACL and the compression of the queue's client. If the reply to the commit is
-    /// lost, the client finds out whether the item was removed, as [`ack`](Self::ack) does.
+    /// lost, the client finds out whether the item was removed, as [`ack`](Self::ack) does. It
+    /// is misled only if an operator deletes both the item and its claim at that moment.
+    ///
+    /// A lost claim ends this call by itself. [`lost`](Self::lost) reports a release at the first
+    /// commit, even if a conflict follows, so do not cancel the call for that.
     ///
     /// # Errors
     /// An error that `body` has returned, or one of [`ack`](Self::ack), of [`Client::transact`], or
@@ -121,6 +126,9 @@ impl Delivery {
     pub(crate) async fn commit(&mut self, ops: &[Op]) -> Result<Vec<OpResult>, Failure> {
         let client = self.paths.client.clone();
         let error = match self.remove_with(&client, ops).await {
+            Ok(results) if results.is_empty() => {
+                return self.check_queue().await.map(|()| results).map_err(Failure::Final);
+            }
             Ok(results) => return Ok(results.into_iter().skip(DELETIONS).collect()),
             Err(error) => error,
         };
@@ -131,6 +139,17 @@ impl Delivery {
             return Err(Failure::Refused(index, cause.clone()));
         }
         Err(Failure::Final(error))
+    }
+
+    /// Fails if the queue was deleted. Its item and its claim are then gone without proving a commit
+    /// whose reply was lost.
+    async fn check_queue(&self) -> Result<(), RecipeError> {
+        let QueuePaths { client, path, .. } = &self.paths;
+        match client.retry_idempotent(|| client.exists(path)).await {
+            Ok(Some(queue)) if queue.czxid <= self.node.czxid => Ok(()),
+            Ok(_) => Err(self.lost_error().but_unknown()),
+            Err(error) => Err(self.failed(error).but_unknown()),
+        }
     }
 }
 
