@@ -55,6 +55,8 @@ pub(crate) enum Workload {
     Election,
     Queue,
     Counter,
+    SharedCounter,
+    FreePermits,
     Walk,
     TreeCache,
     Contention(Contest, Measure),
@@ -174,7 +176,9 @@ impl Section {
                 let rows = recipes.flat_map(|workload| delays.map(|delay| Row { workload, delay }));
                 // With a longer delay, Java's walk would take minutes.
                 let trees = [Walk, TreeCache].map(|workload| Row { workload, delay: delays[1] });
-                return rows.chain(trees).collect();
+                let shared =
+                    [SharedCounter, FreePermits].map(|workload| Row { workload, delay: delays[2] });
+                return rows.chain(shared).chain(trees).collect();
             }
             Self::Contention => {
                 let contests = Contest::workloads().into_iter().map(Row::direct);
@@ -255,7 +259,9 @@ impl Workload {
             Self::HandOver | Self::FreeLock | Self::Election | Self::Queue | Self::Counter => {
                 Section::Recipes
             }
-            Self::Walk | Self::TreeCache => Section::Recipes,
+            Self::SharedCounter | Self::FreePermits | Self::Walk | Self::TreeCache => {
+                Section::Recipes
+            }
             Self::Contention(..) | Self::Grants(_) => Section::Contention,
             Self::Workers(_) => Section::Queues,
             Self::NewLock | Self::DeployReceived | Self::DeploySent => Section::Costs,
@@ -274,7 +280,7 @@ impl Workload {
         if let Self::LocksKept { holders: Holders::Strict, .. } = self {
             return vec![Program::Znode];
         }
-        if self.reads_tree() {
+        if self.reads_tree() || matches!(self, Self::SharedCounter | Self::FreePermits) {
             return vec![Program::Znode, Program::Curator];
         }
         let has_lock_only = |program: &Program| *program == Program::ZookeeperClient;
@@ -292,6 +298,8 @@ impl Workload {
             Self::Election => ("election", 3),
             Self::Queue => ("queue", 10),
             Self::Counter => ("counter", 1),
+            Self::SharedCounter => ("shared-counter", 5),
+            Self::FreePermits => ("free-permits", 50),
             Self::Walk => ("walk", tree_len()),
             Self::TreeCache => ("tree-cache", tree_len()),
             Self::Contention(contest, _) => contest.request(),
@@ -347,7 +355,8 @@ impl Workload {
     pub(crate) fn unit(self) -> (&'static str, f64) {
         match self {
             Self::Memory => ("MiB", 1.0),
-            Self::Contention(_, Measure::Rate) | Self::Workers(Load::Backlog { .. }) => ("/s", 1.0),
+            Self::Contention(_, Measure::Rate)
+            | Self::Workers(Load::Backlog { .. } | Load::Steady { .. }) => ("/s", 1.0),
             Self::Contention(_, Measure::LeastShare) => ("%", 1.0),
             Self::Contention(_, Measure::Requests) => ("requests", 1.0),
             Self::DeployReceived | Self::DeploySent => ("kB", 1e3),
@@ -374,6 +383,8 @@ impl Row {
             Workload::Election => "failover of a leader",
             Workload::Queue => "queue",
             Workload::Counter => "counter",
+            Workload::SharedCounter => "counter of five sessions",
+            Workload::FreePermits => "50 free permits",
             Workload::Walk => "walk of a tree",
             Workload::TreeCache => "cache of a tree",
             Workload::Contention(contest, measure) => &contest.title(measure),

@@ -15,6 +15,8 @@ pub(crate) enum Load {
     Idle,
     /// They empty a backlog. Each session has this number of workers.
     Backlog { order: Order, workers: u32, sessions: u32 },
+    /// One worker takes items, and a producer keeps the backlog at this length.
+    Steady { order: Order, backlog: u32 },
 }
 
 /// The kind of a queue.
@@ -34,13 +36,19 @@ impl Load {
                 rows.push(row(Self::Backlog { order, workers, sessions }, DELAYS[1]));
             }
         }
+        for order in [Order::Priority, Order::Delayed] {
+            rows.extend(
+                [100, 10_000].map(|backlog| row(Self::Steady { order, backlog }, DELAYS[1])),
+            );
+        }
         rows
     }
 
-    /// Returns its name for the drivers, and the number of workers in each session.
+    /// Returns its name for the drivers, and the number of workers in each session, or of items.
     pub(crate) fn request(self) -> (String, u32) {
         match self {
             Self::Idle => ("item-wait".to_owned(), IDLE_WORKERS),
+            Self::Steady { order, backlog } => (format!("steady-{}", order.name()), backlog),
             Self::Backlog { order, workers, sessions } => {
                 (format!("backlog-{}-{sessions}", order.name()), workers)
             }
@@ -50,6 +58,9 @@ impl Load {
     pub(crate) fn title(self) -> String {
         match self {
             Self::Idle => format!("wait of an item, 3 × {IDLE_WORKERS} idle workers"),
+            Self::Steady { order, backlog } => {
+                format!("{} queue of {backlog}, with a producer", order.name())
+            }
             Self::Backlog { order, workers, sessions } => {
                 let plural = if workers * sessions == 1 { "" } else { "s" };
                 format!("{} queue, {sessions} × {workers} worker{plural}", order.name())
@@ -71,11 +82,12 @@ impl Load {
 
         let round_trips = match self {
             Self::Backlog { order: Order::Plain, .. } => 2,
-            Self::Backlog { .. } | Self::Idle => 3,
+            Self::Backlog { .. } | Self::Steady { .. } | Self::Idle => 3,
         };
         let seconds = (delay * round_trips).as_secs_f64();
         let figure = match self {
             Self::Idle => format!("{} ms", short(seconds * 1e3)),
+            Self::Steady { .. } => format!("{} /s", short(1.0 / seconds)),
             Self::Backlog { workers, sessions, .. } => {
                 format!("{} /s", short(f64::from(workers * sessions) / seconds))
             }

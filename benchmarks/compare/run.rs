@@ -215,7 +215,7 @@ impl Run<'_> {
                 Ok(samples)
             }
             Workload::Contention(contest, _) => self.contest(row, contest, programs).await,
-            Workload::Workers(_) | Workload::Walk | Workload::TreeCache => {
+            Workload::Workers(_) | Workload::FreePermits | Workload::Walk | Workload::TreeCache => {
                 self.in_turns(row, programs).await
             }
             _ => self.row(row, programs).await,

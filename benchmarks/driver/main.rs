@@ -12,8 +12,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use futures::TryStreamExt as _;
+use futures::future::try_join_all;
 use znode::{Client, ConnectOptions};
-use znode_recipes::{Cache, Counter, LeaderLatch, LockOptions, Mutex, SimpleQueue};
+use znode_recipes::{
+    Cache, Counter, Guard, LeaderLatch, LockOptions, Mutex, Semaphore, SimpleQueue,
+};
 
 use crate::background::Background;
 use crate::calls::Calls;
@@ -43,11 +46,16 @@ fn main() -> Outcome<()> {
         "election" => election(round).await,
         "queue" => queue(round).await,
         "counter" => counter(round).await,
+        "shared-counter" => shared_counter(round).await,
+        "free-permits" => free_permits(round).await,
         "walk" => read_tree(round, walk).await,
         "tree-cache" => read_tree(round, cache).await,
         hot if hot.starts_with("hot-") => completed.measure(round).await,
         "item-wait" => workers::item_wait(round).await,
         name if name.starts_with(BACKLOG) => workers::backlog(round, &name[BACKLOG.len()..]).await,
+        name if let Some(order) = name.strip_prefix("steady-") => {
+            workers::steady_backlog(round, order).await
+        }
         "completed" => completed.of(round.count),
         "new-lock" => new_lock(round).await,
         "report" => begun.get(&round.path).ok_or("no workload has this path")?.report().await,
@@ -144,6 +152,39 @@ async fn counter(round: &Round) -> Outcome<f64> {
         Ok(())
     })
     .await
+}
+
+/// Returns the milliseconds for an addition, if several sessions add to a counter in turns.
+async fn shared_counter(round: &Round) -> Outcome<f64> {
+    let mut counters = Vec::new();
+    for _ in 0..round.count {
+        let client = Client::open(&round.address).await?;
+        counters.push(Counter::<i64>::new(&client, format!("{}/counter", round.path)));
+    }
+
+    let all = repeat(round, async || {
+        for counter in &counters {
+            counter.add(1).await?;
+        }
+        Ok(())
+    });
+    Ok(all.await? / round.count as f64)
+}
+
+/// Returns the milliseconds in which the tasks of one session get half of a semaphore's permits.
+async fn free_permits(round: &Round) -> Outcome<f64> {
+    let client = Client::open(&round.address).await?;
+    let semaphore = Semaphore::new(&client, &round.path, u32::try_from(2 * round.count)?);
+    semaphore.acquire().await?.release().await?;
+
+    let mut meter = Meter::new(round, 0);
+    while !meter.is_over() {
+        let began = now();
+        let permits = try_join_all((0..round.count).map(|_| semaphore.acquire())).await?;
+        meter.record(began.elapsed());
+        try_join_all(permits.into_iter().map(Guard::release)).await?;
+    }
+    Ok(meter.mean_ms())
 }
 
 /// Returns the mean milliseconds for reading a tree. `read` returns the number of its nodes.

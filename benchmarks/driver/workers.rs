@@ -44,7 +44,7 @@ pub(crate) async fn item_wait(round: &Round) -> Outcome<f64> {
     let client = Client::connect(&round.address).await?;
     let producer = Queue::new(&client, &path);
     let open = |client: &Client| Queue::new(client, &path);
-    let mut workers = Workers::start(round, IDLE_SESSIONS, INTERVAL, open).await?;
+    let mut workers = Workers::start(round, [IDLE_SESSIONS, round.count], INTERVAL, open).await?;
 
     let counted = usize::try_from(round.length.as_millis().div_ceil(INTERVAL.as_millis()))?;
     let mut put_at = Vec::new();
@@ -76,12 +76,7 @@ pub(crate) async fn item_wait(round: &Round) -> Outcome<f64> {
 pub(crate) async fn backlog(round: &Round, name: &str) -> Outcome<f64> {
     let (order, sessions) = name.split_once('-').ok_or("expected backlog-ORDER-SESSIONS")?;
     let sessions: usize = sessions.parse()?;
-    let (open, item): (Open, NumberedItem) = match order {
-        "plain" => (Queue::new, |_| Item::new(DATA)),
-        "priority" => (Queue::by_priority, |number| Item::new(DATA).with_priority(number % 10)),
-        "delayed" => (Queue::delayed, |_| Item::new(DATA).with_delay(Duration::ZERO)),
-        other => return Err(format!("znode has no {other} queue").into()),
-    };
+    let (open, item) = kind_of(order)?;
     let open = |client: &Client| open(client, format!("{}/queue", round.path));
 
     let producer = Client::connect(&round.address).await?;
@@ -94,7 +89,7 @@ pub(crate) async fn backlog(round: &Round, name: &str) -> Outcome<f64> {
     if left == 0 {
         return Err(format!("a backlog of {BACKLOG} items needs fewer workers").into());
     }
-    let mut workers = Workers::start(round, sessions, Duration::ZERO, open).await?;
+    let mut workers = Workers::start(round, [sessions, round.count], Duration::ZERO, open).await?;
     let mut began_at = now();
     for _ in 0..ignored {
         began_at = workers.next().await?.1;
@@ -112,18 +107,52 @@ pub(crate) async fn backlog(round: &Round, name: &str) -> Outcome<f64> {
     Ok(f64::from(delivered) / took.as_secs_f64())
 }
 
+/// Returns the items a second that one worker takes, while a producer replaces each of them.
+pub(crate) async fn steady_backlog(round: &Round, order: &str) -> Outcome<f64> {
+    let (open, item) = kind_of(order)?;
+    let open = |client: &Client| open(client, format!("{}/queue", round.path));
+    let client = Client::connect(&round.address).await?;
+    let producer = open(&client);
+    let mut items = (0..).map(item);
+    for batch in Vec::from_iter(items.by_ref().take(round.count)).chunks(1_000) {
+        producer.put_all(batch.to_vec()).await?;
+    }
+
+    let mut workers = Workers::start(round, [1, 1], Duration::ZERO, open).await?;
+    let began_at = workers.next().await?.1;
+    let mut delivered = 0_u32;
+    let mut took = Duration::ZERO;
+    while took < round.length {
+        producer.put_all(items.next()).await?;
+        took = workers.next().await?.1 - began_at;
+        delivered += 1;
+    }
+    workers.stop().await?;
+    client.close().await?;
+    Ok(f64::from(delivered) / took.as_secs_f64())
+}
+
+fn kind_of(order: &str) -> Outcome<(Open, NumberedItem)> {
+    Ok(match order {
+        "plain" => (Queue::new, |_| Item::new(DATA)),
+        "priority" => (Queue::by_priority, |number| Item::new(DATA).with_priority(number % 10)),
+        "delayed" => (Queue::delayed, |_| Item::new(DATA).with_delay(Duration::ZERO)),
+        other => return Err(format!("znode has no {other} queue").into()),
+    })
+}
+
 impl Workers {
     /// Opens sessions. The workers of each use clones of one handle, and need `work` for an item.
     async fn start(
         round: &Round,
-        sessions: usize,
+        [sessions, workers]: [usize; 2],
         work: Duration,
         open: impl Fn(&Client) -> Queue,
     ) -> Outcome<Self> {
         let clients = try_join_all((0..sessions).map(|_| Client::connect(&round.address))).await?;
         let (sender, deliveries) = unbounded_channel();
         let mut tasks = JoinSet::new();
-        for queue in clients.iter().flat_map(|client| vec![open(client); round.count]) {
+        for queue in clients.iter().flat_map(|client| vec![open(client); workers]) {
             let sender = sender.clone();
             tasks.spawn(async move {
                 loop {

@@ -2,6 +2,7 @@ import java.io.BufferedReader;
 import java.io.InputStreamReader;
 import java.util.ArrayDeque;
 import java.util.ArrayList;
+import java.util.Collections;
 import java.util.Deque;
 import java.util.HashMap;
 import java.util.List;
@@ -14,11 +15,14 @@ import java.util.concurrent.Future;
 
 import org.apache.curator.framework.CuratorFramework;
 import org.apache.curator.framework.CuratorFrameworkFactory;
+import org.apache.curator.framework.recipes.atomic.DistributedAtomicLong;
 import org.apache.curator.framework.recipes.cache.CuratorCache;
 import org.apache.curator.framework.recipes.cache.CuratorCacheListener;
 import org.apache.curator.framework.recipes.leader.LeaderLatch;
 import org.apache.curator.framework.recipes.leader.LeaderLatchListener;
 import org.apache.curator.framework.recipes.locks.InterProcessMutex;
+import org.apache.curator.framework.recipes.locks.InterProcessSemaphoreV2;
+import org.apache.curator.framework.recipes.locks.Lease;
 import org.apache.curator.framework.recipes.queue.SimpleDistributedQueue;
 import org.apache.curator.framework.recipes.shared.SharedCount;
 import org.apache.curator.framework.recipes.shared.VersionedValue;
@@ -90,6 +94,10 @@ public final class Peer {
             case "election" -> election();
             case "queue" -> queue();
             case "counter" -> counter();
+            case "shared-counter" -> sharedCounter();
+            case "free-permits" -> freePermits();
+            case "steady-priority" -> workers.steadyBacklog("priority", count);
+            case "steady-delayed" -> workers.steadyBacklog("delayed", count);
             case "walk" -> readTree(this::walk);
             case "tree-cache" -> readTree(this::cache);
             case "new-lock" -> newLock();
@@ -237,6 +245,39 @@ public final class Peer {
                 } while (!counter.trySetCount(seen, seen.getValue() + 1));
             });
         }
+    }
+
+    private double sharedCounter() throws Exception {
+        List<DistributedAtomicLong> counters = new ArrayList<>();
+        for (int i = 0; i < count; i++) {
+            counters.add(new DistributedAtomicLong(open(), path + "/counter", new RetryNTimes(3, 0)));
+        }
+        double all = repeat(() -> {
+            for (DistributedAtomicLong counter : counters) {
+                if (!counter.increment().succeeded()) {
+                    throw new IllegalStateException("an addition has failed without a contender");
+                }
+            }
+        });
+        return all / count;
+    }
+
+    private double freePermits() throws Exception {
+        CuratorFramework client = open();
+        // Threads that share a semaphore wake each other.
+        Callable<Lease> acquire = () -> new InterProcessSemaphoreV2(client, path, 2 * count).acquire();
+        acquire.call().close();
+
+        Meter meter = new Meter(seconds, 0);
+        while (!meter.isOver()) {
+            long began = System.nanoTime();
+            List<Future<Lease>> leases = THREADS.invokeAll(Collections.nCopies(count, acquire));
+            meter.record(System.nanoTime() - began);
+            for (Future<Lease> lease : leases) {
+                lease.get().close();
+            }
+        }
+        return meter.meanMs();
     }
 
     private double readTree(TreeReader reader) throws Exception {

@@ -95,7 +95,7 @@ record Workers(Callable<CuratorFramework> open, String path, int workers, double
 
     /** Returns the items a second that workers take from a backlog. */
     double backlog(String order, int sessions) throws Exception {
-        fill(order);
+        fill(order, BACKLOG);
 
         Consumer consumer = new Consumer(new LinkedBlockingQueue<>(), 0);
         List<QueueBase<byte[]>> queues = new ArrayList<>();
@@ -125,21 +125,46 @@ record Workers(Callable<CuratorFramework> open, String path, int workers, double
         return delivered * 1e9 / took;
     }
 
-    private void fill(String order) throws Exception {
+    /** Returns the items a second that one worker takes, while a producer replaces each of them. */
+    double steadyBacklog(String order, int length) throws Exception {
+        fill(order, length);
+
+        Consumer consumer = new Consumer(new LinkedBlockingQueue<>(), 0);
+        QueueBase<byte[]> producer = build(order, builder(open.call(), null).putInBackground(false));
+        List<QueueBase<byte[]>> queues = List.of(producer, build(order, builder(open.call(), consumer)));
+        start(queues);
+
+        long beganAt = consumer.deliveries().take().at();
+        int delivered = 0;
+        long took = 0;
+        while (took < seconds * 1e9) {
+            put(producer, length + delivered);
+            took = consumer.deliveries().take().at() - beganAt;
+            delivered++;
+        }
+        close(queues);
+        return delivered * 1e9 / took;
+    }
+
+    private void fill(String order, int items) throws Exception {
         try (QueueBase<byte[]> producer = build(order, builder(open.call(), null))) {
             producer.start();
-            for (int number = 0; number < BACKLOG; number++) {
-                if (producer instanceof DistributedPriorityQueue<byte[]> queue) {
-                    queue.put(Peer.DATA, number % 10);
-                } else if (producer instanceof DistributedDelayQueue<byte[]> queue) {
-                    queue.put(Peer.DATA, System.currentTimeMillis());
-                } else {
-                    ((DistributedQueue<byte[]>) producer).put(Peer.DATA);
-                }
+            for (int number = 0; number < items; number++) {
+                put(producer, number);
             }
             if (!producer.flushPuts(1, TimeUnit.MINUTES)) {
                 throw new IllegalStateException("the items were not put within a minute");
             }
+        }
+    }
+
+    private static void put(QueueBase<byte[]> producer, int number) throws Exception {
+        if (producer instanceof DistributedPriorityQueue<byte[]> queue) {
+            queue.put(Peer.DATA, number % 10);
+        } else if (producer instanceof DistributedDelayQueue<byte[]> queue) {
+            queue.put(Peer.DATA, System.currentTimeMillis());
+        } else {
+            ((DistributedQueue<byte[]>) producer).put(Peer.DATA);
         }
     }
 
