@@ -3,6 +3,7 @@
 mod plan;
 
 use std::fmt;
+use std::iter::{from_fn, once};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -20,8 +21,9 @@ use crate::error::Error;
 use crate::io::budget::next_or_yield;
 use crate::proto::Stat;
 
-/// The maximum number of requests that a walk has pending: the children and the data of 64 nodes.
-const PENDING_MAX: usize = 128;
+/// The maximum number of requests that a walk has pending: the children of 256 nodes, and the
+/// data of 64.
+const PENDING_MAX: usize = 320;
 
 /// A node of a subtree, as a [`Walk`] yields it.
 ///
@@ -143,9 +145,14 @@ impl Walk {
                     pending.push_back(send(&client, read));
                 }
 
-                match pending.next().await.expect("the next node has a pending read") {
-                    ReadResult::Children(id, result) => plan.record_children(id, result),
-                    ReadResult::Data(id, result) => plan.record_data(id, result),
+                // Planning looks at the whole front, so it waits for all replies that have arrived.
+                let first = pending.next().await.expect("the next node has a pending read");
+                let further = from_fn(|| pending.next().now_or_never().flatten());
+                for reply in once(first).chain(further) {
+                    match reply {
+                        ReadResult::Children(id, result) => plan.record_children(id, result),
+                        ReadResult::Data(id, result) => plan.record_data(id, result),
+                    }
                 }
             }
         }))

@@ -63,7 +63,7 @@ async fn a_walk_survives_lost_connections() {
     let rest: Vec<_> = soon(walk.collect()).await;
     assert!(rest.iter().map(|node| &node.as_ref().unwrap().path).eq(&names));
     let asked = wire.count(OpCode::GetChildren2);
-    assert!(asked <= 301 + 64, "{asked} requests");
+    assert!(asked <= 301 + 256, "{asked} requests");
 }
 
 /// The walk reads more nodes ahead than the client's queue has room for.

@@ -11,10 +11,10 @@ use tokio::time::sleep;
 use znode::{Client, Parents, Version};
 use znode_recipes::{
     AtomicValue, Barrier, Cache, CachedCounter, ColdStandby, Configuration, CountdownLatch,
-    Counter, Discovery, DoubleBarrier, Group, HotStandby, LeaderLatch, LeaderSelector, LockOptions,
-    MultiLock, Mutex, Partitioner, PeriodicJob, PersistentNode, Queue, ReadWriteLock, Semaphore,
-    ServiceInstance, ShardedQueue, SimpleQueue, Strategy, TtlNode, TwoPhaseCommit, UniqueIds,
-    Upgrade, Vote,
+    Counter, Discovery, DoubleBarrier, Group, HotStandby, Item, LeaderLatch, LeaderSelector,
+    LockOptions, MultiLock, Mutex, Partitioner, PeriodicJob, PersistentNode, Queue, ReadWriteLock,
+    Semaphore, ServiceInstance, ShardedQueue, SimpleQueue, Strategy, TtlNode, TwoPhaseCommit,
+    UniqueIds, Upgrade, Vote,
 };
 use znode_tests::catalogue::assert_covers;
 use znode_tests::support::{if_free, run_one_period};
@@ -126,6 +126,42 @@ fn transaction_takes_a_round_trip_for_each_step_of_its_reads_and_one_for_its_com
             });
             calls.count(name, booking).await;
         }
+    });
+}
+
+#[test]
+fn addition_after_that_of_another_process_costs_what_the_manual_says() {
+    let open = |client: &Client| (client.clone(), Counter::<i64>::new(client, PATH));
+    Table::default().check("Counter", open, async |calls, (client, counter)| {
+        counter.add(1).await.unwrap();
+        Counter::<i64>::new(&calls.meter.other, PATH).add(1).await.unwrap();
+        calls.count("`add` after another handle's", counter.add(1)).await;
+        let new = Counter::<i64>::new(client, PATH);
+        calls.count("of a new handle", new.add(1)).await;
+    });
+}
+
+#[test]
+fn take_by_priority_beside_a_producer_costs_what_the_manual_says() {
+    let open = |client: &Client| Queue::by_priority(client, PATH);
+    Table::default().check("Queue", open, async |calls, queue| {
+        let producer = Queue::by_priority(&calls.meter.other, PATH);
+        producer.put_all(vec![Item::new("job").with_priority(1); 200]).await.unwrap();
+        for _ in 0..3 {
+            queue.take().await.unwrap().ack().await.unwrap();
+            producer.put(Item::new("job").with_priority(1)).await.unwrap();
+        }
+        calls.count("by priority while items arrive", queue.take()).await.ack().await.unwrap();
+    });
+}
+
+#[test]
+fn revocation_of_many_readers_costs_what_the_manual_says() {
+    let open = |client: &Client| ReadWriteLock::new(client, PATH);
+    Table::default().check("ReadWriteLock", open, async |calls, lock| {
+        let readers = ReadWriteLock::new(&calls.meter.other, PATH);
+        let _guards = try_join_all((0..20).map(|_| readers.read())).await.unwrap();
+        assert_eq!(calls.count("`revoke` of 20 readers", lock.revoke()).await, 20);
     });
 }
 
@@ -431,7 +467,7 @@ fn calls_of_supervised_handles_cost_as_much_as_those_of_plain_ones() {
             Counter::new(client, "/home/c"),
         )
         .await;
-        assert_eq!(plain[6..], ["lock 1 (2)", "put 1 (1)", "add 1 (1)"]);
+        assert_eq!(plain[6..], ["lock 1 (2)", "put 1 (1)", "add 1 (2)"]);
         let supervised = figures(
             Mutex::supervised(supervisor, "/home/d"),
             Queue::supervised(supervisor, "/home/e"),

@@ -81,9 +81,9 @@ fn bushy_trees_take_a_round_trip_for_many_nodes() {
 }
 
 #[test]
-fn wide_trees_take_a_round_trip_for_64_nodes_and_deep_ones_for_each_level() {
+fn wide_trees_take_a_round_trip_for_many_nodes_and_deep_ones_for_each_level() {
     let [walk, walk_with_data, export, _] = round_trips(&tree(TREE, &[25 * 64]));
-    assert!(walk <= 26 && walk_with_data <= 27 && export <= 53);
+    assert!(walk <= 8 && walk_with_data <= 27 && export <= 53);
 
     let [walk, walk_with_data, export, _] = round_trips(&tree(TREE, &[1; 49]));
     assert!(walk <= 50 && walk_with_data <= 50 && export <= 52);
@@ -301,4 +301,10 @@ fn import_refuses_a_node_that_fits_into_no_request_before_any_write() {
         }
         Cost::default()
     });
+}
+
+#[test]
+fn walk_of_ten_thousand_nodes_on_three_levels_takes_at_most_sixty_round_trips() {
+    let [walk, ..] = round_trips(&tree(TREE, &[200, 7, 7]));
+    assert!(walk <= 60, "{walk}");
 }

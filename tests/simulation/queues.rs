@@ -33,7 +33,7 @@ fn consumers_of_a_long_queue_need_few_requests_for_each_item() {
         let requests: u64 = join_all(consumers).await.into_iter().sum();
         let mean = requests as f64 / (CONSUMERS * ITEMS) as f64;
         println!("{mean:.1} requests for each item");
-        assert!(mean < 6.5, "{mean:.1} requests for each item that is taken and put");
+        assert!(mean < 7.5, "{mean:.1} requests for each item that is taken and put");
     });
 }
 

@@ -1,5 +1,9 @@
 //! `holders`.
 
+use std::collections::BTreeSet;
+use std::pin::pin;
+
+use futures::StreamExt;
 use serde_json::{Map, Value, json};
 use znode::{Client, Error, TreeNode};
 use znode_recipes::Mode;
@@ -7,6 +11,9 @@ use znode_recipes::Mode;
 use crate::failure::Failure;
 use crate::holders::{Finder, Kind, Lock, Node};
 use crate::output::{Output, age, put_data, quoted, short};
+
+/// The maximum number of nodes whose locks are read at the same time.
+const NODES_MAX: usize = 64;
 
 /// The arguments of `znode holders`.
 #[derive(Debug, clap::Args)]
@@ -34,13 +41,19 @@ pub(crate) struct Holders {
 impl Holders {
     /// Nodes that cannot be read are reported, and the other locks are still listed.
     pub(crate) async fn run(&self, client: &Client, out: &mut Output) -> Result<(), Failure> {
-        let mut finder = Finder::new(client);
-        let mut walk = client.walk(&self.path);
+        let finder = Finder::new(client);
+        let look = async |node: Result<TreeNode, Error>| self.locks_at(&finder, &node?).await;
+        let mut found = pin!(client.walk(&self.path).map(look).buffered(NODES_MAX));
+        // The walk meets each semaphore at several nodes.
+        let mut semaphores = BTreeSet::new();
         let mut last_failure = None;
         let mut is_empty = true;
-        while let Some(node) = walk.recv().await {
-            match async { self.locks_at(&mut finder, &node?).await }.await {
-                Ok(locks) => {
+        while let Some(locks) = found.next().await {
+            match locks {
+                Ok(mut locks) => {
+                    locks.retain(|lock| {
+                        lock.kind != Kind::Semaphore || semaphores.insert(lock.path.clone())
+                    });
                     for lock in locks {
                         // The workers of a queue only wait, so they do not count as a held lock.
                         is_empty &= lock.kind == Kind::QueueLine;
@@ -64,7 +77,7 @@ impl Holders {
     }
 
     /// Returns what has holders or waiters at a node of the walk.
-    async fn locks_at(&self, finder: &mut Finder<'_>, node: &TreeNode) -> Result<Vec<Lock>, Error> {
+    async fn locks_at(&self, finder: &Finder<'_>, node: &TreeNode) -> Result<Vec<Lock>, Error> {
         let mut locks = Vec::from_iter(finder.lock_at(node).await?);
         locks.extend(finder.claims_among(&node.path, &node.children).await?);
         // The claims of a queue are beside it, where a walk that begins at the queue does not come.

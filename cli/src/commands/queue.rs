@@ -52,8 +52,7 @@ pub(crate) struct Ls {
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 The workers of any kind of queue take an item without options, except those of a simple queue. An
-option must fit the kind of queue. The command can check that only while the queue has items. In a
-delayed queue, an item without --delay comes before all others; --delay 0s keeps the order.")]
+option must fit the kind of queue. The command can check that only while the queue has items.")]
 pub(crate) struct Put {
     /// The queue
     path: String,

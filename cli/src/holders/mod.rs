@@ -3,8 +3,6 @@
 mod claims;
 mod rules;
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use futures::future::{try_join_all, try_join3};
 use znode::{Client, Error, ErrorKind, Stat, TreeNode, Zxid, path};
@@ -64,8 +62,6 @@ pub(crate) struct Node {
 /// Looks for locks at the nodes of a walk.
 pub(crate) struct Finder<'a> {
     client: &'a Client,
-    /// The semaphores that were returned. A walk meets each of them at several nodes.
-    semaphores: BTreeSet<String>,
 }
 
 /// The contenders below one node of a semaphore.
@@ -78,20 +74,20 @@ struct Part {
 
 impl<'a> Finder<'a> {
     pub(crate) fn new(client: &'a Client) -> Self {
-        Self { client, semaphores: BTreeSet::new() }
+        Self { client }
     }
 
-    /// Returns the lock to which the children of a node belong, unless it was returned before.
+    /// Returns the lock to which the children of a node belong. A semaphore has several such nodes.
     ///
     /// # Errors
     /// Returns an error if a part of a semaphore cannot be listed, or if the session ends.
-    pub(crate) async fn lock_at(&mut self, node: &TreeNode) -> Result<Option<Lock>, Error> {
+    pub(crate) async fn lock_at(&self, node: &TreeNode) -> Result<Option<Lock>, Error> {
         let TreeNode { path, children, .. } = node;
         let Some(found) = inspect::contenders(children) else {
             if !children.iter().any(|name| is_kazoo_lease(name)) {
                 return Ok(None);
             }
-            return Ok(self.kazoo_semaphore(path).await?.and_then(|lock| self.if_new(lock)));
+            return self.kazoo_semaphore(path).await;
         };
 
         // These contenders may belong to a semaphore, which is then reported as a whole.
@@ -101,8 +97,8 @@ impl<'a> Finder<'a> {
             (_, Some(parent)) if is_semaphore_part => self.semaphore(parent).await?,
             _ => None,
         };
-        if let Some(semaphore) = semaphore {
-            return Ok(self.if_new(semaphore));
+        if semaphore.is_some() {
+            return Ok(semaphore);
         }
 
         let mut kind = match found.recipe {
@@ -141,10 +137,6 @@ impl<'a> Finder<'a> {
             Err(error) if error.kind() == ErrorKind::NoAuth => Ok(false),
             is_queue => is_queue,
         }
-    }
-
-    fn if_new(&mut self, semaphore: Lock) -> Option<Lock> {
-        self.semaphores.insert(semaphore.path.clone()).then_some(semaphore)
     }
 
     /// Reads a semaphore of Curator or of the recipes, if there is one at this path.

@@ -28,6 +28,10 @@ use crate::subtree::{Data, NodeRecord, access};
 /// What the user is told if an import ends before its first write.
 pub(crate) const NOTHING_WRITTEN: &str = "nothing was written";
 
+/// The maximum number of counters that are advanced at the same time. Each can have a transaction of
+/// some tens of kilobytes in flight.
+const COUNTERS_MAX: usize = 64;
+
 /// What an import has done.
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
@@ -275,8 +279,12 @@ impl<'a> Restore<'a> {
 
     async fn finish_complete(&mut self) -> Result<(), Failure> {
         let complete = mem::take(&mut self.complete);
-        for node in &complete {
-            self.advance_counter(node).await?;
+        for nodes in complete.chunks(COUNTERS_MAX) {
+            let refusals =
+                try_join_all(nodes.iter().map(|node| self.advance_counter(node))).await?;
+            for (node, refusal) in nodes.iter().zip(refusals) {
+                self.record_shortfall(node, refusal);
+            }
         }
         let acls = complete.iter().filter_map(|node| Some((&node.path, node.acl.as_ref()?)));
         try_join_all(acls.map(|(path, acl)| self.finish(path, acl))).await?;
@@ -289,25 +297,27 @@ impl<'a> Restore<'a> {
         Ok(())
     }
 
-    async fn advance_counter(&mut self, node: &UnfinishedNode) -> Result<(), Failure> {
-        let Some(counter) = &node.counter else { return Ok(()) };
-        let mut refusal = None;
-        if let Some(target) = counter.target().filter(|_| !node.is_unreadable) {
-            match advance_sequence(self.job.client, &node.path, target).await {
-                Err(error) if error.outcome() == Outcome::Rejected => {
-                    refusal = Some(error.kind().to_string());
-                }
-                advanced => advanced?,
+    /// Returns the reason if a server has refused to advance the node's counter.
+    async fn advance_counter(&self, node: &UnfinishedNode) -> Result<Option<String>, Failure> {
+        let target = node.counter.as_ref().and_then(Counter::target);
+        let Some(target) = target.filter(|_| !node.is_unreadable) else { return Ok(None) };
+        match advance_sequence(self.job.client, &node.path, target).await {
+            Ok(()) => Ok(None),
+            Err(error) if error.outcome() == Outcome::Rejected => {
+                Ok(Some(error.kind().to_string()))
             }
+            Err(error) => Err(error.into()),
         }
+    }
 
-        let (list, why) = match counter.shortfall(refusal) {
+    fn record_shortfall(&mut self, node: &UnfinishedNode, refusal: Option<String>) {
+        let (list, why) = match node.counter.as_ref().and_then(|counter| counter.shortfall(refusal))
+        {
             Some(Shortfall::BehindChildren(why)) => (&mut self.tally.behind_children, why),
             Some(Shortfall::BehindOriginal(why)) => (&mut self.tally.behind_original, why),
-            None => return Ok(()),
+            None => return,
         };
         list.push(format!("{}: {why}", node.path));
-        Ok(())
     }
 
     fn summarize(&self) {

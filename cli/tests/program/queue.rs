@@ -330,3 +330,11 @@ async fn claims_are_shown_once_for_the_queue_and_for_its_parent() {
         assert!(holder["token"].is_null());
     }
 }
+
+#[tokio::test]
+async fn item_without_a_delay_follows_the_due_items_of_a_delayed_queue() {
+    let fixture = Fixture::start().await;
+    fixture.ok(&words("put /q older --delay 0s")).await;
+    fixture.ok(&words("put /q newer")).await;
+    assert_eq!(column(&fixture, "/q", "data").await, json!(["older", "newer"]));
+}

@@ -1,10 +1,13 @@
 //! `Writer`: the task that makes the changes of a handle and its clones, one write at a time. So no
 //! call waits for the future of another one, which may not be polled.
 
+use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::{OptionFuture, join};
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 use tracing::Instrument;
 use znode::__private::ClientInternals;
 use znode::__private::Denials;
@@ -27,6 +30,9 @@ const CONDITIONAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a handle keeps its turn without a call, so that a caller can make its next one.
 const IDLE_TURN_MAX: Duration = Duration::from_millis(1);
 
+/// The length of data that is too long to be read just in case.
+const LONG_DATA: usize = 1_024;
+
 /// The handle of the task. Dropping it ends the task, and queues the deletions of the witness and
 /// the turn. So the application's next request can delete the node.
 #[derive(Debug)]
@@ -43,6 +49,8 @@ struct Task {
     /// The node after the last change. If another client has written since, the next write fails,
     /// and is repeated with newly read data.
     cached: Option<Snapshot>,
+    /// When the last call has ended.
+    served_at: Instant,
     /// How many of the next calls write alone, because their shared write has failed.
     unshared: usize,
 }
@@ -50,6 +58,10 @@ struct Task {
 /// What the task remembers from one attempt for the first call to the next.
 struct Progress {
     is_replacement: bool,
+    /// Whether the next read also creates a missing witness. An addition nearly always writes.
+    creates_witness: bool,
+    /// The node, if it was read behind a write that has failed.
+    reread: Option<Snapshot>,
     /// Whether each read follows a `sync`, so that it returns everything that was acknowledged
     /// before the call.
     is_synced: bool,
@@ -72,6 +84,7 @@ impl Writer {
             calls: Calls::new(arrivals, Arc::clone(&closure_runs)),
             turns: Turns::new(store.clone()),
             cached: None,
+            served_at: runtime.now(),
             unshared: 0,
             store,
         };
@@ -96,6 +109,7 @@ impl Task {
             // Boxed, because a session can have thousands of idle handles.
             let results = Box::pin(self.serve(&witnesses, progress).instrument(span)).await;
 
+            self.served_at = runtime.now();
             self.unshared = self.unshared.saturating_sub(1);
             self.turns.leave_if_over();
             self.calls.finish(results);
@@ -110,11 +124,12 @@ impl Task {
             if self.turns.must_wait() {
                 // The clients ahead change the node during the wait.
                 self.cached = None;
+                progress.reread = None;
                 self.turns.wait().await;
             }
 
             let is_cached = self.cached.is_some();
-            let snapshot = match self.cached.take() {
+            let snapshot = match self.cached.take().or(progress.reread.take()) {
                 Some(snapshot) => snapshot,
                 None => match self.read(witnesses, &mut progress).await {
                     Ok(snapshot) => snapshot,
@@ -168,13 +183,28 @@ impl Task {
         progress: &mut Progress,
     ) -> Result<Snapshot, RecipeError> {
         // Only a witness that existed before the read proves that the node is still the same.
-        let witness = witnesses.current();
+        let mut witness = witnesses.current();
         let runtime = self.store.client.runtime();
         loop {
+            // The write reports why a witness cannot be created.
+            let needs_witness = witness.is_none() && mem::take(&mut progress.creates_witness);
+            let creation = needs_witness.then(|| witnesses.try_create());
             let sent_at = runtime.now();
-            let node = self.store.read(progress.is_synced).await?;
+            let reading = async {
+                if needs_witness {
+                    // The task of the witnesses sends the creation, which should come first.
+                    tokio::task::yield_now().await;
+                }
+                self.store.read(progress.is_synced).await
+            };
+            let (created, node) = join(OptionFuture::from(creation), reading).await;
+            let node = node?;
 
             if let Some((_, stat)) = &node {
+                // The creation can be delayed or repeated, so it need not precede the read.
+                if created.flatten().is_some_and(|czxid| czxid <= stat.pzxid) {
+                    witness = witnesses.current();
+                }
                 progress.contention.record_read(stat, runtime.now() - sent_at);
                 self.turns.observe(stat);
                 if !progress.is_synced && progress.outdated == Some(stat.version) {
@@ -196,15 +226,23 @@ impl Task {
         write: Write,
         progress: &mut Progress,
     ) -> Result<Option<Vec<Changed>>, RecipeError> {
-        let Self { store, calls, turns, cached, .. } = self;
+        let Self { store, calls, turns, cached, served_at, .. } = self;
         let Write { changes, route } = write;
         let after = &changes.last().expect("a plan has a change").after;
 
-        let attempt = tokio::select! {
+        // After a pause, another client may well have written. A read behind the write then saves a
+        // round trip. A transaction may send its offer much later, so its read would be too old.
+        let may_be_outdated = is_cached
+            && store.client.runtime().now() > *served_at + IDLE_TURN_MAX
+            && after.len() < LONG_DATA
+            && matches!(route, Route::Task(_));
+        let witness = witnesses.current();
+        let reading = OptionFuture::from(may_be_outdated.then(|| store.read(false)));
+        let writing = store.write(witnesses, snapshot, after, route, &mut progress.denials);
+
+        let (attempt, read) = tokio::select! {
             biased;
-            attempt = turns.check_for_turns_during(
-                store.write(witnesses, snapshot, after, route, &mut progress.denials)
-            ) => attempt?,
+            (attempt, read) = turns.check_for_turns_during(join(writing, reading)) => (attempt?, read),
             // If all its callers are gone, the write is not repeated after a lost connection.
             () = calls.wait_until_dropped(changes.len()) => return Ok(Some(Vec::new())),
         };
@@ -228,7 +266,15 @@ impl Task {
                 return Ok(None);
             }
             // Cached data may be old, so it does not show that others are writing now.
-            Attempt::Conflict if is_cached => return Ok(None),
+            Attempt::Conflict if is_cached => {
+                if let Some(Ok(Some((data, stat)))) = read
+                    && snapshot.stat().is_some_and(|old| old.mzxid < stat.mzxid)
+                {
+                    turns.observe(&stat);
+                    progress.reread = Some(Snapshot { node: Some((data, stat)), witness });
+                }
+                return Ok(None);
+            }
             Attempt::Conflict => {}
         }
 
@@ -261,6 +307,11 @@ impl Progress {
     fn new(call: &Call) -> Self {
         Self {
             is_replacement: matches!(call.change().as_deref(), Some(Change::Replacement(_))),
+            creates_witness: matches!(
+                call.change().as_deref(),
+                Some(Change::Addition(..) | Change::Offered(..))
+            ),
+            reread: None,
             is_synced: false,
             outdated: None,
             contention: Contention::new(),

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use znode::{Client, Supervisor};
+use futures::future::join_all;
+use znode::{Client, Outcome, Supervisor};
 
 use super::acquire::LockQueue;
 use super::place::Waiting;
@@ -14,6 +15,9 @@ use crate::node::Mode;
 use crate::node::sequence::Naming;
 use crate::support::per_session::PerSession;
 use crate::support::telemetry::LockKind;
+
+/// The maximum number of holders that `revoke` asks at the same time.
+const REVOCATIONS_MAX: usize = 256;
 
 /// A distributed read-write lock at a path of the ensemble. It is fair: requests are granted in the
 /// order in which their nodes were created.
@@ -282,9 +286,15 @@ impl ReadWriteLock {
         let holders = readers.max(1);
 
         let mut asked = 0;
-        for (_, holder) in participants.iter().take(holders) {
-            if queue.revoke(holder).await? {
-                asked += 1;
+        for batch in participants[..holders.min(participants.len())].chunks(REVOCATIONS_MAX) {
+            let results = join_all(batch.iter().map(|(_, holder)| queue.revoke(holder))).await;
+            asked += results.iter().filter(|result| matches!(result, Ok(true))).count();
+
+            // The error describes the whole call.
+            let is_unknown = |error: &LockError| error.outcome() == Outcome::Unknown;
+            let errors: Vec<_> = results.into_iter().filter_map(Result::err).collect();
+            if let Some(error) = errors.first() {
+                return Err(error.clone().unknown_if(asked > 0 || errors.iter().any(is_unknown)));
             }
         }
         Ok(asked)

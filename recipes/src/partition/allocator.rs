@@ -115,17 +115,14 @@ impl Allocator {
         shared: &Arc<SharedState>,
     ) -> Result<Self, RecipeError> {
         let locks = member.locks.in_session(client);
-        for parent in [&member.party, &locks.path] {
-            // kazoo's members do not recreate these nodes after the server has deleted them, so
-            // they must not be containers.
-            locks
-                .client
-                .retry_idempotent_write(|| {
-                    ensure_parent(&locks.client, parent, Parents::Persistent)
-                })
-                .await
-                .map_err(|error| RecipeError::client(parent, error))?;
-        }
+        // kazoo's members do not recreate these nodes after the server has deleted them, so they
+        // must not be containers.
+        let ensure = async |parent: &str| {
+            let attempt = || ensure_parent(&locks.client, parent, Parents::Persistent);
+            let ensured = locks.client.retry_idempotent_write(attempt).await;
+            ensured.map_err(|error| RecipeError::client(parent, error))
+        };
+        tokio::try_join!(biased; ensure(&member.party), ensure(&locks.path))?;
 
         // Later members wait until a refused one has deleted its signature.
         let applying = {

@@ -114,6 +114,9 @@ impl StoredQueue {
             }
             listed => listed?,
         };
+        // A plain item would count as due since 1970, and overtake the others.
+        let is_due_now = (stored.order, order) == (Some(Order::Due), Order::Put);
+        let order = if is_due_now { Order::Due } else { order };
         let paths = QueuePaths { order, ..stored.parents[stored.smallest_parent()].paths.clone() };
         let queue = SessionQueue::new(paths, None);
 

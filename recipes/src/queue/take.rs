@@ -1,7 +1,6 @@
 //! `take`, `try_take` and `take_timeout` of all kinds of queues: how long a call polls which take.
 
 pub(super) mod pending_takes;
-pub(super) mod unreturned;
 
 use std::future::poll_fn;
 use std::iter::from_fn;
@@ -31,11 +30,7 @@ pub(super) trait Source: SessionState<Error = RecipeError> {
 
     /// Returns a future that searches and claims until it has an item. If `role` does not wait, it
     /// also ends when there is no item. Dropping the future returns its item to the queue.
-    fn work(
-        &self,
-        role: Role,
-        claiming: Claiming<Self::Item>,
-    ) -> BoxFuture<'static, Taken<Self::Item>>;
+    fn work(&self, role: Role, claiming: Claiming) -> BoxFuture<'static, Taken<Self::Item>>;
 }
 
 /// Until when a call lets a take search. `None` means without a limit.
@@ -135,13 +130,16 @@ async fn resume<S: Source>(queue: &S, deadlines: Deadlines) -> Taken<S::Item> {
 async fn begin<S: Source>(queue: &S, role: Role, deadlines: Deadlines) -> Taken<S::Item> {
     let client = queue.client();
     loop {
-        // A session that is closing must get no further claim. After its end, the first request of
-        // the take fails with the reason.
-        if client.is_closing() {
+        let take = queue.pending_takes().begin(client, role, |claiming| queue.work(role, claiming));
+
+        // A session that is closing must get no further claim. A later `close` finds this take.
+        // After the end of the session, the first request of a take fails with the reason.
+        if client.is_closing() && !client.state().is_terminal() {
+            take.give_up();
             client.states().for_each(async |_| {}).await;
+            continue;
         }
 
-        let take = queue.pending_takes().begin(client, role, |claiming| queue.work(role, claiming));
         if let Some(taken) = finish(queue, take, deadlines).await {
             return taken;
         }
@@ -149,7 +147,7 @@ async fn begin<S: Source>(queue: &S, role: Role, deadlines: Deadlines) -> Taken<
 }
 
 /// Polls a take until it has a result, or still searches at its deadline. Returns `None` if the
-/// take was undone because the session is about to end, and has left its item in the queue.
+/// take was undone because the session is about to end.
 async fn finish<S: Source>(
     queue: &S,
     take: RunningTake<'_, S::Item>,
@@ -173,9 +171,6 @@ async fn finish<S: Source>(
     })
     .await;
 
-    if result.is_none() {
-        return take.undone().await.map(|unreturned| unreturned.accept().map(Some));
-    }
     take.give_up();
     result
 }

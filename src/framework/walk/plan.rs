@@ -16,8 +16,9 @@ use crate::error::{Error, ErrorKind};
 use crate::proto::Stat;
 use crate::types::path;
 
-/// The number of nodes at the front whose children are requested.
-const LISTS_AHEAD: usize = 64;
+/// The number of nodes at the front whose children are requested. With more, the nodes that
+/// are pushed back would fill [`VISITS_MAX`] in a deep tree.
+const LISTS_AHEAD: usize = 256;
 
 /// The maximum number of nodes that have requests or replies. Each level of a tree can push up to
 /// one front back, so only trees that branch on very many levels reach this limit.

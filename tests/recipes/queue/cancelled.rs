@@ -4,13 +4,16 @@
 use std::time::Duration;
 
 use futures::StreamExt;
+use futures::future::{join, try_join_all};
 use futures::stream::BoxStream;
-use tokio::time::{sleep, timeout};
+use tokio::task::yield_now;
+use tokio::time::{interval, sleep, timeout};
+use znode::CreateMode::PersistentSequential;
 use znode::proto::OpCode;
-use znode::{Acl, Client, ConnectOptions, Outcome, Perms, Quota, Version};
-use znode_recipes::{Delivery, Layout, Queue, ShardedQueue, SimpleQueue};
+use znode::{Acl, Client, ConnectOptions, ErrorKind, Outcome, Parents, Perms, Quota, Version};
+use znode_recipes::{Delivery, Layout, Queue, RecipeError, ShardedQueue, SimpleQueue};
 use znode_testing::{InstanceSpec, TestingServer};
-use znode_tests::support::Capture;
+use znode_tests::support::{Capture, scaled};
 
 use super::{QUEUE, text};
 use crate::fixture::{drop_at, soon};
@@ -22,7 +25,7 @@ const TICK: Duration = Duration::from_millis(7);
 const SECOND: Duration = Duration::from_secs(1);
 /// More ticks than a call needs for an item.
 const TICKS_MAX: u32 = 16;
-const LOST_ITEM: &str = "cannot return the item of a cancelled call";
+const LOST_ITEM: &str = "to its queue; it may be lost";
 
 const KINDS: [fn(&Client) -> Handle; 5] = [
     |client| Handle::Queue(Queue::new(client, QUEUE)),
@@ -418,7 +421,7 @@ async fn simple_queue_warns_if_a_stream_is_dropped_with_an_item_that_was_not_put
     let mut items = queue.items();
     race.pause_after(OpCode::Multi, &mut items.next()).await;
     race.client.close().await.unwrap();
-    drop(items);
+    drop((items, queue));
     until_idle().await;
     assert_eq!(log.text().matches(LOST_ITEM).count(), 1);
 }
@@ -457,5 +460,130 @@ async fn running_take_without_a_witness_gets_the_item_that_close_cannot_put_back
 
         let is_removed = server.node(QUEUE).await.unwrap().stat.num_children == 0;
         assert_eq!(taken.ok(), is_removed.then(|| b"job".to_vec()), "{ticks} ticks");
+    }
+}
+
+/// The item belongs to `shop`, and the worker's own nodes are open. The worker may read the whole
+/// ACL, or lacks the permission `a`, or may not create the item again.
+#[tokio::test(start_paused = true)]
+async fn cancelled_take_neither_exposes_nor_loses_its_item() {
+    for (item_perms, may_create) in
+        [(Perms::ALL, true), (Perms::READ | Perms::WRITE, true), (Perms::ALL, false)]
+    {
+        let race = Race::start().await;
+        let login = ConnectOptions::new().auth("digest", "shop:x").default_acl(vec![Acl::open()]);
+        let worker = login
+            .connector(race.server.connector())
+            .connect(&race.server.connect_string())
+            .await
+            .unwrap();
+        let private = worker.with_default_acl(vec![Acl::new(item_perms, "auth", "").unwrap()]);
+        for path in [QUEUE, &format!("{QUEUE}-witnesses")] {
+            worker.ensure_path(path, Parents::Persistent).await.unwrap();
+        }
+        private.create(&format!("{QUEUE}/qn-"), "job", PersistentSequential).await.unwrap();
+        if !may_create {
+            race.restrict(QUEUE, Perms::READ | Perms::DELETE).await;
+        }
+
+        race.server.delay_replies(ROUND_TRIP);
+        let queue = SimpleQueue::new(&worker, QUEUE);
+        while race.server.node(QUEUE).await.unwrap().stat.num_children > 0 {
+            timeout(TICK, queue.take()).await.unwrap_err();
+        }
+        sleep(2 * SECOND).await; // virtual: the clock is paused
+
+        let is_back = item_perms == Perms::ALL && may_create;
+        let read = race.other.get_data(&format!("{QUEUE}/qn-0000000000")).await.unwrap_err();
+        assert_eq!(read.kind(), if is_back { ErrorKind::NoAuth } else { ErrorKind::NoNode });
+        assert_eq!(queue.try_take().await.unwrap().unwrap(), b"job");
+        assert_eq!(queue.try_take().await.unwrap(), None);
+    }
+}
+
+/// Each worker is busy with its ticker for most of the time.
+#[tokio::test(start_paused = true)]
+async fn workers_of_one_handle_do_not_undo_each_others_takes() {
+    let work = async |queue: &Queue, offset| {
+        sleep(offset).await; // virtual: the clock is paused
+        let mut ticker = interval(SECOND / 4);
+        loop {
+            tokio::select! {
+                biased;
+                job = queue.take() => return job.unwrap().ack().await.unwrap(),
+                _ = ticker.tick() => sleep(SECOND / 5).await, // virtual: the clock is paused
+            }
+        }
+    };
+
+    for offset in 0..25 {
+        let race = Race::start().await;
+        let queue = Queue::new(&race.client, QUEUE);
+        queue.put_all(["a", "b"]).await.unwrap();
+        race.server.delay_replies(SECOND / 19);
+        let workers = join(work(&queue, Duration::ZERO), work(&queue, offset * SECOND / 100));
+        assert!(timeout(10 * SECOND, workers).await.is_ok(), "offset {offset}");
+    }
+}
+
+/// Four workers select between `take` and a busy branch. The race is rare, so a larger
+/// `ZNODE_TEST_SCALE` repeats it more often.
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn close_beside_cancelled_takes_on_other_threads_loses_no_item_and_counts_no_attempt() {
+    const ITEMS: usize = 8;
+
+    async fn work<T>(take: impl AsyncFn() -> Result<T, RecipeError>, mut turn: usize) -> Vec<T> {
+        let mut taken = Vec::new();
+        loop {
+            turn += 7;
+            let busy = async {
+                for _ in 0..turn % 4 {
+                    yield_now().await;
+                }
+            };
+            tokio::select! {
+                biased;
+                item = take() => match item {
+                    Ok(item) => taken.push(item),
+                    Err(_) => return taken,
+                },
+                () = busy => yield_now().await,
+            }
+        }
+    }
+
+    let server = TestingServer::start().await.unwrap();
+    let other = server.connect().await.unwrap();
+    let (plain, simple) = (Queue::new(&other, "/plain"), SimpleQueue::new(&other, "/simple"));
+    for round in 0..scaled(100_usize) {
+        tokio::try_join!(plain.put_all(["job"; ITEMS]), simple.put_all(["job"; ITEMS])).unwrap();
+        let client = server.connect().await.unwrap();
+        let handles = (Queue::new(&client, "/plain"), SimpleQueue::new(&client, "/simple"));
+        let workers = [0, 1, 2, 3].map(|turn| {
+            let (plain, simple) = handles.clone();
+            let claiming = work(async move || plain.take().await, turn);
+            tokio::spawn(join(claiming, work(async move || simple.take().await, turn)))
+        });
+
+        for _ in 0..round % 5 {
+            other.sync("/").await.unwrap();
+        }
+        client.close().await.unwrap();
+        let (claimed, removed): (Vec<_>, Vec<_>) =
+            try_join_all(workers).await.unwrap().into_iter().unzip();
+
+        let mut items = removed.concat().len();
+        while simple.try_take().await.unwrap().is_some() {
+            items += 1;
+        }
+        assert_eq!(items, ITEMS, "round {round}");
+
+        let mut earlier_attempts = 0;
+        for _ in 0..ITEMS {
+            let job = soon(plain.take()).await.unwrap();
+            earlier_attempts += job.attempts() as usize - 1;
+            job.ack().await.unwrap();
+        }
+        assert_eq!(earlier_attempts, claimed.iter().flatten().count(), "round {round}");
     }
 }

@@ -270,13 +270,14 @@ async fn most_urgent_item_is_delivered_first() {
 
 /// A client that waits at an empty queue is woken by new items, but not when others take items.
 #[tokio::test]
-async fn waiting_at_an_empty_queue_sends_one_request() {
+async fn waiting_at_an_empty_queue_sends_one_request_for_each_list() {
     let fixture = Fixture::start().await;
     let (client, wire) = fixture.connect_wired().await;
     soon(client.create_with_parents(QUEUE, "", CreateMode::Persistent, znode::Parents::Persistent))
         .await
         .unwrap();
-    for is_simple in [false, true] {
+    soon(client.create(&format!("{QUEUE}-locks"), "", CreateMode::Persistent)).await.unwrap();
+    for (is_simple, lists) in [(false, 2), (true, 1)] {
         let before = wire.requests();
         let (queue, simple) = (queue(&client), SimpleQueue::new(&client, QUEUE));
         let mut taking = Box::pin(async {
@@ -290,8 +291,8 @@ async fn waiting_at_an_empty_queue_sends_one_request() {
             assert!(is_pending(&mut taking));
             soon(client.sync("/")).await.unwrap();
         }
-        assert_eq!(wire.requests() - before, 1 + 4);
-        assert_eq!(client.stats().watches, 1);
+        assert_eq!(wire.requests() - before, lists + 4);
+        assert_eq!(usize::try_from(client.stats().watches), Ok(lists));
         drop(taking);
         soon(async {
             while client.stats().watches > 0 {

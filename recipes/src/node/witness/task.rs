@@ -157,8 +157,8 @@ async fn await_reply(
     let InFlight { reply, op_count, span } = sent;
     match reply.await {
         Ok(mut results) => {
-            // The last result belongs to the witness.
-            results.truncate(op_count);
+            // The last result belongs to the witness. Only a call without operations wants it.
+            results.truncate(op_count.max(1));
             Ok(results)
         }
         Err(error) => {

@@ -55,7 +55,7 @@ impl SessionQueue {
     pub(crate) async fn search_and_claim(
         &self,
         role: Role,
-        claiming: &Claiming<Delivery>,
+        claiming: &Claiming,
     ) -> Taken<Delivery> {
         self.check_paths()?;
 
@@ -170,11 +170,7 @@ impl Source for SessionQueue {
         &self.pending_takes
     }
 
-    fn work(
-        &self,
-        role: Role,
-        claiming: Claiming<Delivery>,
-    ) -> BoxFuture<'static, Taken<Delivery>> {
+    fn work(&self, role: Role, claiming: Claiming) -> BoxFuture<'static, Taken<Delivery>> {
         let queue = Self { pending_takes: PendingTakes::default(), ..self.clone() };
         async move { queue.search_and_claim(role, &claiming).await }.boxed()
     }

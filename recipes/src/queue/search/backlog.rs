@@ -342,6 +342,10 @@ impl Backlog {
             return !self.contention.needs_more_items(self.items.ready().len());
         }
 
+        if search.freshness == Freshness::Unchecked && list.keeps_growing() {
+            return false;
+        }
+
         // The list needs no further request, and has not been wrong yet.
         if search.freshness == Freshness::Complete && self.contention.misses() == 0 {
             return true;

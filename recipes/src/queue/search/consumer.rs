@@ -282,12 +282,7 @@ impl Consumer {
 
     /// Lists the items, and gives the watches of the list to `call`.
     async fn list(&self, paths: &QueuePaths, call: &mut Call, watch: bool) -> Result<Input, Error> {
-        // A client in the wait queue is woken when its predecessor has found an item, so there are
-        // probably more.
-        let was_queued = call.wait_queue_entry.is_some() && !call.watches.are_set();
-        let expects_items = !watch || was_queued;
-        let (listing, watches) =
-            listing::read(paths, watch, expects_items, &self.0.has_warned).await?;
+        let (listing, watches) = listing::read(paths, watch, &self.0.has_warned).await?;
         call.watches = watches;
         self.0.claim_check.record(&listing);
         Ok(Input::Listed(listing))

@@ -18,6 +18,8 @@ use crate::support::retry::RetryBackoff;
 pub(super) struct Watches {
     items: Option<OneshotWatcher>,
     claims: Option<OneshotWatcher>,
+    /// Whether the list had items. Without any, no change of the claims can free one.
+    has_items: bool,
 }
 
 /// The children of a node. A missing node has none.
@@ -29,10 +31,6 @@ struct Children {
 }
 
 impl Watches {
-    pub(super) fn are_set(&self) -> bool {
-        self.items.is_some()
-    }
-
     /// Waits until items or claims were added or removed, or until `timeout` has passed.
     ///
     /// # Errors
@@ -46,7 +44,7 @@ impl Watches {
         tokio::select! {
             biased;
             Some(event) = OptionFuture::from(self.items.as_mut()) => event.map(|_| Input::Notified),
-            Some(event) = OptionFuture::from(self.claims.as_mut()) => {
+            Some(event) = OptionFuture::from(self.claims.as_mut()), if self.has_items => {
                 event.map(|_| Input::Notified)
             }
             Some(()) = OptionFuture::from(timer) => Ok(Input::TimedOut),
@@ -59,28 +57,22 @@ impl Watches {
 /// only for a call that may wait, and that either knows of no contenders, is the head of the wait
 /// queue, or cannot use that queue.
 ///
-/// With `expects_items`, the client requests both lists at once, which saves a round trip.
-/// Otherwise it requests the claims only if there are items, which can save a request. A missing
-/// node is watched with `exists` ([`list_children`]). If the lists show delay nodes without an
-/// item, the client also deletes them ([`delete_orphan_delays`]).
+/// Both lists take one round trip. A missing node is watched with `exists` ([`list_children`]). If
+/// the lists show delay nodes without an item, the client also deletes them
+/// ([`delete_orphan_delays`]).
 ///
 /// # Errors
 /// Returns the client's error if a server refuses a request or the session ends.
 pub(super) async fn read(
     paths: &QueuePaths,
     watch: bool,
-    expects_items: bool,
     has_warned: &AtomicBool,
 ) -> Result<(Listing, Watches), Error> {
-    let (queue, mut claims) = try_join(
-        list_children(&paths.client, &paths.path, watch),
-        list_claims_if(expects_items, paths, watch),
-    )
-    .await?;
+    let (queue, claims) =
+        try_join(list_children(&paths.client, &paths.path, watch), list_claims(paths, watch))
+            .await?;
     let items: Vec<_> = queue.names.iter().filter_map(|name| paths.order.position(name)).collect();
-    if !expects_items {
-        claims = list_claims_if(!items.is_empty(), paths, watch).await?;
-    }
+    let has_items = !items.is_empty();
 
     let has_other_children = items.len() < queue.names.len();
     if has_other_children {
@@ -95,7 +87,7 @@ pub(super) async fn read(
         versions: [list_version(queue.stat), list_version(claims.stat)],
         is_watched: watch,
     };
-    let watches = Watches { items: queue.watcher, claims: claims.watcher };
+    let watches = Watches { items: queue.watcher, claims: claims.watcher, has_items };
     Ok((listing, watches))
 }
 
@@ -132,14 +124,9 @@ fn put_count(queue: Option<&Stat>) -> Puts {
     queue.map(|stat| (stat.czxid, sequence_counter(stat))).unwrap_or_default()
 }
 
-/// Lists the claims and delays. Sends no request unless `is_needed` is set and this kind of queue
-/// has claims.
-async fn list_claims_if(
-    is_needed: bool,
-    paths: &QueuePaths,
-    watch: bool,
-) -> Result<Children, Error> {
-    if is_needed && paths.order.has_claims() {
+/// Lists the claims and delays, if this kind of queue has any.
+async fn list_claims(paths: &QueuePaths, watch: bool) -> Result<Children, Error> {
+    if paths.order.has_claims() {
         return list_children(&paths.client, &paths.claims, watch).await;
     }
     Ok(Children::default())

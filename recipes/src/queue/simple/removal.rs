@@ -2,33 +2,36 @@
 //!
 //! The item returns under its old name, and so to its old place.
 
-use bytes::Bytes;
-use tokio::sync::oneshot;
-use znode::__private::ClientInternals;
-use znode::{Client, CreateMode, Error, ErrorKind, Op, OpResult, Outcome, Reply, Version};
+use std::sync::Arc;
 
+use bytes::Bytes;
+use znode::__private::ClientInternals;
+use znode::{Acl, Client, CreateMode, Error, ErrorKind, Op, OpResult, Outcome, Reply, Version};
+
+use super::unreturned::Unreturned;
 use crate::error::RecipeError;
 use crate::node::witness::{OnFailedUndo, Read, Witnesses};
-use crate::queue::format::paths::QueuePaths;
-use crate::queue::take::pending_takes::Claiming;
-use crate::queue::take::unreturned::UnreturnedItem;
 
 /// How many versions an item goes through while it is put back again and again.
 const VERSIONS: i32 = 16;
 
-/// A removal without a witness. If it is dropped before its reply, a task puts the item back.
-struct UnprovenRemoval<'a> {
-    client: &'a Client,
-    path: &'a str,
-    data: &'a Bytes,
-    version: Version,
-    /// `None` once the reply has arrived.
-    in_flight: Option<InFlight>,
+/// An item that was read, and is about to be removed.
+pub(super) struct Removal<'a> {
+    pub(super) client: &'a Client,
+    /// Gets the item if it cannot be put back.
+    pub(super) unreturned: &'a Arc<Unreturned>,
+    pub(super) path: &'a str,
+    pub(super) data: &'a Bytes,
+    pub(super) version: Version,
+    /// `None` if the client cannot read the whole ACL.
+    pub(super) acl: Option<Vec<Acl>>,
 }
 
-struct InFlight {
-    reply: Reply<Vec<OpResult>>,
-    call: oneshot::Sender<UnreturnedItem<Vec<u8>>>,
+/// A removal without a witness. If it is dropped before its reply, a task puts the item back.
+struct UnprovenRemoval<'a> {
+    removal: &'a Removal<'a>,
+    /// `None` once the reply has arrived.
+    reply: Option<Reply<Vec<OpResult>>>,
 }
 
 /// Reports an item as possibly lost if the runtime ends before the task that puts it back.
@@ -37,44 +40,56 @@ struct ReportOnDrop {
     on_failure: Option<OnFailedUndo>,
 }
 
-/// Removes the item at `path`, which was read with this data and version. If a quota leaves no room
-/// for a witness, removes the item without one, because nothing else can make room. A lost reply
-/// then has an unknown outcome.
-///
-/// Returns the read that was sent with the removal, or `None` if the item has to be read again.
-pub(super) async fn commit_removal(
-    witnesses: &Witnesses,
-    paths: &QueuePaths,
-    claiming: &Claiming<Vec<u8>>,
-    path: &str,
-    data: &Bytes,
-    version: Version,
-) -> Result<Option<Read>, RecipeError> {
-    let client = &paths.client;
-    let removal = Op::delete(path, version);
-    let call = claiming.unreturned_sender();
-    let undo = |newer: Option<Bytes>| {
-        let data = newer.unwrap_or_else(|| data.clone());
-        (put_back_ops(path, &data, version), failure_report(client, call, path, data))
-    };
-    match witnesses.commit_after_read(path, vec![removal.clone()], undo).await {
-        Err(error) if failed_with(&error, ErrorKind::QuotaExceeded, None) => {}
-        committed => return committed,
+impl Removal<'_> {
+    /// Removes the item. If a quota leaves no room for a witness, removes the item without one,
+    /// because nothing else can make room. A lost reply then has an unknown outcome.
+    ///
+    /// Returns the read that was sent with the removal, or `None` if the item has to be read again.
+    pub(super) async fn commit(&self, witnesses: &Witnesses) -> Result<Option<Read>, RecipeError> {
+        let Self { client, path, .. } = *self;
+        let deletion = Op::delete(path, self.version);
+        let undo = |newer: Option<Bytes>| self.undo(newer.unwrap_or_else(|| self.data.clone()));
+        match witnesses.commit_after_read(path, vec![deletion.clone()], undo).await {
+            Err(error) if failed_with(&error, ErrorKind::QuotaExceeded, None) => {}
+            committed => return committed,
+        }
+
+        // Both requests are queued at once, so the server executes the read directly before the
+        // removal.
+        let read = client.get_data(path);
+        let mut unproven = UnprovenRemoval { removal: self, reply: Some(client.multi([deletion])) };
+
+        let read = read.await;
+        let removed = unproven.reply.as_mut().expect("it was set above").await;
+        unproven.reply = None;
+        removed.map(|_| Some(read)).map_err(|error| {
+            let is_unknown = error.outcome() == Outcome::Unknown;
+            RecipeError::client(path, error).unknown_if(is_unknown)
+        })
     }
 
-    // Both requests are queued at once, so the server executes the read directly before the
-    // removal.
-    let read = client.get_data(path);
-    let in_flight = InFlight { reply: client.multi([removal]), call: claiming.unreturned_sender() };
-    let mut removal = UnprovenRemoval { client, path, data, version, in_flight: Some(in_flight) };
+    /// Returns the operations that put the item back with this data, and what to do if they fail.
+    fn undo(&self, data: Bytes) -> (Vec<Op>, OnFailedUndo) {
+        let ops = match &self.acl {
+            Some(acl) => put_back_ops(self.path, &data, self.version, acl),
+            // Another ACL could expose the item. This check fails if the item was removed.
+            None => vec![Op::check(self.path, Version::ANY)],
+        };
 
-    let read = read.await;
-    let removed = (&mut removal.in_flight.as_mut().expect("it was set above").reply).await;
-    removal.in_flight = None;
-    match removed {
-        Ok(_) => Ok(Some(read)),
-        Err(error) if error.outcome() == Outcome::Unknown => Err(paths.failed(error).but_unknown()),
-        Err(error) => Err(paths.failed(error)),
+        let client = self.client.for_background();
+        let unreturned = Arc::clone(self.unreturned);
+        let path = self.path.to_owned();
+        let has_acl = self.acl.is_some();
+        let keep = move |mut error: RecipeError| {
+            if !has_acl && failed_with(&error, ErrorKind::NoNode, Some(0)) {
+                let what =
+                    "the client cannot read the item's whole ACL; give it the permission `a`";
+                let is_unknown = error.outcome() == Outcome::Unknown;
+                error = RecipeError::conflict(&path, what).unknown_if(is_unknown);
+            }
+            unreturned.push(&client, path, data.into(), error);
+        };
+        (ops, Box::new(keep))
     }
 }
 
@@ -88,14 +103,15 @@ pub(super) fn failed_with(error: &RecipeError, kind: ErrorKind, index: Option<us
 
 impl Drop for UnprovenRemoval<'_> {
     fn drop(&mut self) {
-        let Some(InFlight { reply, call }) = self.in_flight.take() else { return };
-        let client = self.client.for_background();
-        let ops = put_back_ops(self.path, self.data, self.version);
-        let on_failure = failure_report(&client, call, self.path, self.data.clone());
-        let mut report = ReportOnDrop { path: self.path.to_owned(), on_failure: Some(on_failure) };
+        let Some(reply) = self.reply.take() else { return };
+        let removal = self.removal;
+        let client = removal.client.for_background();
+        let (ops, on_failure) = removal.undo(removal.data.clone());
+        let path = removal.path.to_owned();
+        let mut report = ReportOnDrop { path, on_failure: Some(on_failure) };
         let undoing = client.begin_undo();
 
-        self.client.runtime().spawn(async move {
+        removal.client.runtime().spawn(async move {
             let put_back = match reply.await {
                 Ok(_) => client.multi(ops).await.map(drop),
                 Err(error) if error.outcome() == Outcome::Unknown => Err(error),
@@ -124,30 +140,15 @@ impl Drop for ReportOnDrop {
     }
 }
 
-/// Returns a function that passes an item that was not put back to the call, if that is still
-/// running.
-fn failure_report(
-    client: &Client,
-    call: oneshot::Sender<UnreturnedItem<Vec<u8>>>,
-    path: &str,
-    data: Bytes,
-) -> OnFailedUndo {
-    let session_id = client.session_id();
-    let path = path.to_owned();
-    Box::new(move |error| {
-        let _ = call.send(UnreturnedItem::new(session_id, path, data.into(), error));
-    })
-}
-
 /// Returns the operations that create a removed item again, with another version. With the same
 /// one, a contender's removal could succeed although the read before it has found no item.
-fn put_back_ops(path: &str, data: &[u8], removed: Version) -> Vec<Op> {
+fn put_back_ops(path: &str, data: &[u8], removed: Version, acl: &[Acl]) -> Vec<Op> {
     let new_version = (removed.0.rem_euclid(VERSIONS) + 1) % VERSIONS;
     let write = |version| {
         // Only the last write needs the data.
         let data = if version == new_version { data } else { &[] };
         match version {
-            0 => Op::create(path, data, CreateMode::Persistent),
+            0 => Op::create_with_acl(path, data, CreateMode::Persistent, acl),
             _ => Op::set_data(path, data, Version::ANY),
         }
     };

@@ -3,11 +3,13 @@
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use futures::future::{BoxFuture, FutureExt};
+use futures::future::{BoxFuture, FutureExt, join};
+use znode::__private::acl::has_hidden_hash;
 use znode::__private::{ensure_parent, with_advice};
 use znode::{Client, Error, ErrorKind, Parents};
 
-use super::removal::{commit_removal, failed_with};
+use super::removal::{Removal, failed_with};
+use super::unreturned::Unreturned;
 use crate::error::RecipeError;
 use crate::node::Layout;
 use crate::node::witness::{Read, Witnesses};
@@ -37,6 +39,8 @@ pub(crate) struct SessionSimpleQueue {
     /// The witness nodes, which show whether a change was executed if the reply is lost. Created
     /// with the first change.
     witnesses: Arc<OnceLock<Witnesses>>,
+    /// Shared with the states of the other sessions.
+    unreturned: Arc<Unreturned>,
 }
 
 /// Makes a consumer list the items again if the removal of an item is dropped or fails. The item
@@ -58,6 +62,7 @@ impl SessionSimpleQueue {
             paths,
             parents,
             witnesses: Arc::default(),
+            unreturned: Arc::default(),
             pending_takes: PendingTakes::default(),
         }
     }
@@ -86,19 +91,21 @@ impl SessionSimpleQueue {
 
     /// Repeats a search and a removal until a removal succeeds. Returns `None` if there is no item
     /// and `role` does not wait.
-    async fn search_and_remove(&self, role: Role, claiming: &Claiming<Vec<u8>>) -> Taken<Vec<u8>> {
+    async fn search_and_remove(&self, role: Role, claiming: &Claiming) -> Taken<Vec<u8>> {
         self.check_path()?;
 
         // The call outlasts a miss, so that it keeps its watches and its entry in the wait queue.
         let mut call = self.consumer.begin_call(role);
         loop {
-            let Some(candidate) = self.consumer.next_candidate(&self.paths, &mut call).await?
-            else {
-                return Ok(None);
+            let found = tokio::select! {
+                biased;
+                kept = self.unreturned.pop() => return kept.map(Some),
+                found = self.consumer.next_candidate(&self.paths, &mut call) => found?,
             };
+            let Some(candidate) = found else { return Ok(None) };
 
             let mut relist = RelistOnDrop(Some(&self.consumer));
-            let removed = claiming.during(self.remove(&candidate, claiming)).await?;
+            let removed = claiming.during(self.remove(&candidate)).await?;
             relist.disarm();
 
             if removed.is_some() {
@@ -142,16 +149,18 @@ impl SessionSimpleQueue {
     /// it is empty, and the names of the items then begin again. No transaction can tell two such
     /// items apart. So a second read is sent together with the removal, and shows which item it
     /// removes. The first read is for the case of lost replies.
-    async fn remove(
-        &self,
-        item: &Candidate,
-        claiming: &Claiming<Vec<u8>>,
-    ) -> Result<Option<Vec<u8>>, RecipeError> {
+    async fn remove(&self, item: &Candidate) -> Result<Option<Vec<u8>>, RecipeError> {
         let client = &self.paths.client;
         let path = self.paths.item(&item.position.name);
         let mut backoff = RetryBackoff::new();
         loop {
-            let (data, stat) = match client.retry_idempotent(|| client.get_data(&path)).await {
+            // A cancelled call needs the ACL to put the item back.
+            let (read, acl) = join(
+                client.retry_idempotent(|| client.get_data(&path)),
+                client.retry_idempotent(|| client.get_acl(&path)),
+            )
+            .await;
+            let (data, stat) = match read {
                 Err(error) if error.kind() == ErrorKind::NoNode => {
                     self.consumer.record_miss(item);
                     return Ok(None);
@@ -163,9 +172,16 @@ impl SessionSimpleQueue {
                 read => read.map_err(|error| self.failed(error))?,
             };
 
-            let witnesses = self.witnesses();
-            match commit_removal(witnesses, &self.paths, claiming, &path, &data, stat.version).await
-            {
+            let acl = acl.ok().filter(|(acl, of)| of.czxid == stat.czxid && !has_hidden_hash(acl));
+            let removal = Removal {
+                client,
+                unreturned: &self.unreturned,
+                path: &path,
+                data: &data,
+                version: stat.version,
+                acl: acl.map(|(acl, _)| acl),
+            };
+            match removal.commit(self.witnesses()).await {
                 Ok(Some(read)) => {
                     let mut report = DeliveryReport::begin(client, &path, stat.ctime, 1);
                     report.set_outcome(DeliveryOutcome::Taken);
@@ -218,7 +234,7 @@ impl Source for SessionSimpleQueue {
         &self.pending_takes
     }
 
-    fn work(&self, role: Role, claiming: Claiming<Vec<u8>>) -> BoxFuture<'static, Taken<Vec<u8>>> {
+    fn work(&self, role: Role, claiming: Claiming) -> BoxFuture<'static, Taken<Vec<u8>>> {
         let queue = Self { pending_takes: PendingTakes::default(), ..self.clone() };
         async move { queue.search_and_remove(role, &claiming).await }.boxed()
     }
@@ -237,7 +253,7 @@ impl SessionState for SessionSimpleQueue {
 
     fn in_session(&self, client: &Client) -> Self {
         let paths = QueuePaths { client: client.clone(), ..self.paths.clone() };
-        Self::from_paths(paths, self.parents)
+        Self { unreturned: Arc::clone(&self.unreturned), ..Self::from_paths(paths, self.parents) }
     }
 }
 

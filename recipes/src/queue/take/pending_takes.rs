@@ -14,11 +14,9 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use tokio::sync::oneshot;
-use znode::__private::{Cleanup, ClientInternals, StateListener};
+use znode::__private::{ClientInternals, StateListener, Undoing};
 use znode::Client;
 
-use super::unreturned::UnreturnedItem;
 use crate::error::RecipeError;
 use crate::queue::search::backlog::Role;
 use crate::support::runtime::{AbortOnDrop, Runtime};
@@ -42,18 +40,13 @@ pub(crate) struct PendingTakes<T>(Arc<Shared<T>>);
 /// A take that a call polls. Dropping this value leaves an unfinished take to the next call.
 pub(crate) struct RunningTake<'a, T: Send + 'static> {
     takes: &'a PendingTakes<T>,
-    runtime: &'a Runtime,
+    client: &'a Client,
     take: Arc<Take<T>>,
 }
 
 /// Shows whether a take is claiming or removing an item. A timeout does not interrupt that.
-pub(crate) struct Claiming<T>(Arc<ClaimState<T>>);
-
-struct ClaimState<T> {
-    is_set: AtomicBool,
-    /// Gets a removed item if undoing the take fails to return it.
-    unreturned: Mutex<Option<oneshot::Receiver<UnreturnedItem<T>>>>,
-}
+#[derive(Clone, Default)]
+pub(crate) struct Claiming(Arc<AtomicBool>);
 
 struct Shared<T>(Mutex<State<T>>);
 
@@ -69,7 +62,7 @@ struct State<T> {
 struct Take<T> {
     number: u64,
     role: Role,
-    claiming: Claiming<T>,
+    claiming: Claiming,
     /// `None` once the take has returned its result, or was undone.
     work: Mutex<Option<Work<T>>>,
 }
@@ -83,8 +76,9 @@ struct Work<T> {
 struct CancelledTake<T> {
     take: Arc<Take<T>>,
     _expiry: AbortOnDrop<()>,
-    /// The last field, so that the cleanups of the take begin before this one ends.
-    _cleanup: Cleanup,
+    /// Makes `close` wait while another thread undoes the take. It is the last field, so that the
+    /// cleanups of the take begin before it ends.
+    _undoing: Undoing,
 }
 
 impl<T: Send + 'static> PendingTakes<T> {
@@ -93,11 +87,10 @@ impl<T: Send + 'static> PendingTakes<T> {
         &'a self,
         client: &'a Client,
         role: Role,
-        work: impl FnOnce(Claiming<T>) -> BoxFuture<'static, Taken<T>>,
+        work: impl FnOnce(Claiming) -> BoxFuture<'static, Taken<T>>,
     ) -> RunningTake<'a, T> {
-        let claim = ClaimState { is_set: AtomicBool::new(false), unreturned: Mutex::new(None) };
-        let claiming = Claiming(Arc::new(claim));
-        let future = work(Claiming(Arc::clone(&claiming.0)));
+        let claiming = Claiming::default();
+        let future = work(claiming.clone());
         let work = Work { future, waker: Waker::noop().clone() };
 
         let mut state = self.0.state();
@@ -109,21 +102,22 @@ impl<T: Send + 'static> PendingTakes<T> {
         let number = state.newest_number;
         let take = Arc::new(Take { number, role, claiming, work: Mutex::new(Some(work)) });
         state.running.insert(number, Arc::clone(&take));
-        RunningTake { takes: self, runtime: client.runtime(), take }
+        RunningTake { takes: self, client, take }
     }
 
     /// Continues the take of a cancelled call, if there is one.
     pub(super) fn resume<'a>(&'a self, client: &'a Client) -> Option<RunningTake<'a, T>> {
         let mut state = self.0.state();
-        // An item comes first. Otherwise a loop gets its own search back, and surplus ones expire.
-        let newest = state.cancelled.len().checked_sub(1)?;
-        let with_item = state.cancelled.iter().position(|kept| kept.take.claiming.is_set());
-        let cancelled = state.cancelled.remove(with_item.unwrap_or(newest));
+        // An item comes first. Otherwise the oldest take continues, because it may have the search
+        // for which the others wait. Surplus ones expire.
+        let rank = |kept: &CancelledTake<T>| (!kept.take.claiming.is_set(), kept.take.number);
+        let (first, _) = state.cancelled.iter().enumerate().min_by_key(|(_, kept)| rank(kept))?;
+        let cancelled = state.cancelled.remove(first);
 
         let take = Arc::clone(&cancelled.take);
         state.running.insert(take.number, Arc::clone(&take));
         drop(state);
-        Some(RunningTake { takes: self, runtime: client.runtime(), take })
+        Some(RunningTake { takes: self, client, take })
     }
 
     /// Returns whether there is an unfinished take.
@@ -180,13 +174,6 @@ impl<T: Send + 'static> RunningTake<'_, T> {
         polled.map(Some)
     }
 
-    /// Waits until the take is undone. Returns its item if that may not be back in the queue.
-    pub(crate) async fn undone(self) -> Option<UnreturnedItem<T>> {
-        let unreturned = self.take.claiming.unreturned().take()?;
-        // If the item is in the queue, the sender is dropped.
-        unreturned.await.ok()
-    }
-
     /// Ends the take, instead of leaving it to the next call.
     pub(super) fn give_up(self) {
         drop(self.take.undo());
@@ -201,39 +188,29 @@ impl<T: Send + 'static> Drop for RunningTake<'_, T> {
         state.running.remove(&number);
 
         if is_unfinished {
+            let runtime = self.client.runtime();
             // The task begins under the lock, so that it finds the take.
-            let expiry = expire(Arc::downgrade(&self.takes.0), self.runtime.clone(), number);
+            let expiry = expire(Arc::downgrade(&self.takes.0), runtime.clone(), number);
             state.cancelled.push(CancelledTake {
                 take: Arc::clone(&self.take),
-                _expiry: self.runtime.spawn_owned(expiry),
-                _cleanup: self.runtime.begin_cleanup(),
+                _expiry: runtime.spawn_owned(expiry),
+                _undoing: self.client.begin_undo(),
             });
         }
     }
 }
 
-impl<T> Claiming<T> {
+impl Claiming {
     /// Runs the claim or the removal of an item.
     pub(crate) async fn during<F: Future>(&self, claim: F) -> F::Output {
-        self.0.is_set.store(true, Ordering::Relaxed);
+        self.0.store(true, Ordering::Relaxed);
         let output = claim.await;
-        self.0.is_set.store(false, Ordering::Relaxed);
+        self.0.store(false, Ordering::Relaxed);
         output
     }
 
-    /// Returns where to report that the removal which begins now could not be undone.
-    pub(crate) fn unreturned_sender(&self) -> oneshot::Sender<UnreturnedItem<T>> {
-        let (sender, receiver) = oneshot::channel();
-        *self.unreturned() = Some(receiver);
-        sender
-    }
-
     fn is_set(&self) -> bool {
-        self.0.is_set.load(Ordering::Relaxed)
-    }
-
-    fn unreturned(&self) -> MutexGuard<'_, Option<oneshot::Receiver<UnreturnedItem<T>>>> {
-        self.0.unreturned.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.load(Ordering::Relaxed)
     }
 }
 
@@ -245,12 +222,14 @@ impl<T> Shared<T> {
     /// Undoes all takes. A running one may belong to a stream that is never polled again.
     fn undo_all(&self) {
         let mut state = self.state();
+        // `close` on another thread must wait for what this thread is about to undo.
+        let _undoing = state.client.as_ref().map(Client::begin_undo);
         let cancelled = std::mem::take(&mut state.cancelled);
         let running: Vec<_> = state.running.values().cloned().collect();
 
         // Dropping a future wakes other calls, which can run any code. So the lock ends first.
         drop(state);
-        drop(cancelled);
+        cancelled.into_iter().for_each(CancelledTake::undo);
         let callers: Vec<_> = running.iter().filter_map(|take| take.undo()).collect();
         callers.into_iter().for_each(Waker::wake);
     }
@@ -266,6 +245,13 @@ impl<T: Send + 'static> StateListener for Shared<T> {
 
     fn detaching(&self) {
         self.undo_all();
+    }
+}
+
+impl<T> CancelledTake<T> {
+    /// Drops the future now, although the call that was cancelled may still refer to the take.
+    fn undo(self) {
+        drop(self.take.undo());
     }
 }
 
@@ -294,7 +280,7 @@ async fn expire<T>(shared: Weak<Shared<T>>, runtime: Runtime, number: u64) {
             let index = state.cancelled.iter().position(|kept| kept.take.number == number);
             let expired = index.map(|index| state.cancelled.remove(index));
             drop(state);
-            drop(expired);
+            expired.into_iter().for_each(CancelledTake::undo);
             return;
         }
     }

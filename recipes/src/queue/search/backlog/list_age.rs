@@ -26,6 +26,8 @@ pub(super) struct ListAge {
     names: usize,
     puts: Puts,
     has_new_items: bool,
+    /// How many lists in a row have had new items, without a count that has found none.
+    growth_streak: u8,
     versions: Versions,
     /// Whether the list is known to have changed, or one of its items was tried or skipped.
     has_changed: bool,
@@ -41,13 +43,15 @@ impl ListAge {
     ) -> Self {
         let age_ms = now.elapsed.saturating_sub(requested_at).as_millis();
         let age_ms = i64::try_from(age_ms).unwrap_or(i64::MAX);
+        let grown = previous.filter(|previous| previous.puts != listing.puts);
         Self {
             read_at: now.elapsed,
             requested_wall_ms: now.wall_ms.saturating_sub(age_ms),
             complete_at: requested_at,
             names: listing.items.len() + listing.claims.len(),
             puts: listing.puts,
-            has_new_items: previous.is_none_or(|previous| previous.puts != listing.puts),
+            has_new_items: previous.is_none() || grown.is_some(),
+            growth_streak: grown.map_or(0, |previous| previous.growth_streak.saturating_add(1)),
             versions: listing.versions,
             has_changed: false,
         }
@@ -62,12 +66,19 @@ impl ListAge {
         self.has_new_items
     }
 
+    /// Returns whether items arrive before nearly each call. A count of the puts would then only
+    /// show that the call needs a new list. One list with new items may be chance.
+    pub(super) fn keeps_growing(self) -> bool {
+        self.growth_streak >= 2
+    }
+
     /// Takes a count that was requested at `requested_at`. Returns whether no item was put since
     /// the list was read.
     pub(super) fn confirm(&mut self, puts: Puts, requested_at: Duration) -> bool {
         let is_complete = self.puts == puts;
         if is_complete {
             self.complete_at = self.complete_at.max(requested_at);
+            self.growth_streak = 0;
         }
         is_complete
     }

@@ -33,6 +33,7 @@ async fn interrupted_change_of_a_number_happens_once() {
     let service = Service::connected().await;
     let counter =
         Counter::<i64>::supervised(&service.supervisor, "/counter").with_layout(Layout::Kazoo);
+    counter.add(0).await.unwrap();
     service.interrupt(OpCode::Multi, counter.add(1)).await;
     assert_eq!(counter.add(1).await.unwrap(), 2);
     let requests = service.wire.requests();
@@ -40,7 +41,8 @@ async fn interrupted_change_of_a_number_happens_once() {
     assert_eq!(service.wire.requests(), requests + 1);
     assert_eq!(service.other.get_data("/counter").await.unwrap().0, "3");
 
-    let latch = CountdownLatch::supervised(&service.supervisor, "/latch", 3).unwrap();
+    let latch = CountdownLatch::supervised(&service.supervisor, "/latch", 4).unwrap();
+    latch.count_down().await.unwrap();
     service.interrupt(OpCode::Multi, latch.count_down()).await;
     assert_eq!(latch.count().await.unwrap(), 2);
 }
