@@ -57,17 +57,13 @@ struct Line {
 }
 
 impl Turn {
-    /// Makes `turn` a turn at the node at which its call has had a conflict. Waits for that turn,
-    /// unless the call has it already, but no longer than the client's deadline for a request.
+    /// Replaces `turn` by a new one at the node at which its call has had a conflict. So a call that
+    /// keeps losing blocks nobody. Waits for the turn, but no longer than the client's deadline for a
+    /// request.
     pub(super) async fn take(turn: &mut Option<Self>, client: &Client, path: &str) {
-        let path = client.chroot.full(path);
-        if turn.as_ref().is_some_and(|turn| turn.path == path && turn.renew()) {
-            return;
-        }
-
         // Two calls must not wait for each other's turns.
         *turn = None;
-        let (new, called) = Self::join(client, path.into_owned());
+        let (new, called) = Self::join(client, client.chroot.full(path).into_owned());
         // Boxed, because few calls get here.
         let waiting = Box::pin(turn.insert(new).until_called(called));
         match client.deadline {
@@ -120,14 +116,6 @@ impl Turn {
         drop(state);
         drop(callers);
         due_at
-    }
-
-    /// Gives the holders the time for another attempt. Returns `false` if this one was replaced.
-    fn renew(&self) -> bool {
-        let mut state = self.lines.state();
-        let line = state.by_path.get_mut(&self.path);
-        let line = line.filter(|line| line.holders.contains(&self.ticket));
-        line.map(|line| line.due_at = self.runtime.now() + ATTEMPT_TIME_MAX).is_some()
     }
 }
 

@@ -75,7 +75,7 @@ impl Client {
     /// Returns a stream of a node and everything below it, depth first. A node comes before the
     /// nodes below it, and siblings are sorted by name.
     ///
-    /// The walk reads about 64 nodes in a round trip. It is at most 1,000 nodes ahead of the
+    /// The walk reads about 256 nodes in a round trip. It is at most 1,000 nodes ahead of the
     /// caller, so it does not hold the whole subtree in memory. The result is not a snapshot of a
     /// single point in time: nodes that are created or deleted in the meantime may be included or
     /// not, even if the caller does that. The walk continues after lost connections, and waits if

@@ -1,10 +1,13 @@
 //! What the client knows about its identities, and their size. A server writes all of them in place
 //! of each entry with the `auth` scheme, such as `Acl::creator_all`.
 
+use std::slice;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::auth::ClientInfo;
 use crate::client::Client;
+use crate::types::acl::Acl;
+use crate::types::acl_rules::has_hidden_hash;
 use crate::types::secret::Secret;
 
 /// The bytes of an ACL entry, besides its scheme and its id: the permissions and two lengths.
@@ -129,6 +132,29 @@ impl Identities {
 /// or from a later `add_auth`.
 pub fn has_identity(client: &Client) -> bool {
     client.shared().locals.get::<Identities>().known().has_any
+}
+
+/// Returns an ACL that was read, in a form that `client` can write. A server hides the hashes from
+/// clients without ADMIN, but a client knows those of its default ACL and of its own login. Returns
+/// `None` if another hash is hidden.
+pub fn with_known_hashes(client: &Client, acl: &[Acl]) -> Option<Vec<Acl>> {
+    let identities = client.shared().locals.get::<Identities>();
+    let reveal = |entry: &Acl| {
+        if !has_hidden_hash(slice::from_ref(entry)) {
+            return Some(entry.clone());
+        }
+
+        // The user's name, with its colon.
+        let user = entry.id().strip_suffix('x')?;
+        let is_of_user = |own: &&Acl| own.scheme() == DIGEST && own.id().starts_with(user);
+        let named = client.default_acl.or_open().iter().find(is_of_user).cloned();
+        // An entry with the `auth` scheme stands for all identities of the client.
+        let known = identities.known();
+        let is_only_login = !known.has_unnamed
+            && matches!(&known.digests[..], [only] if only.expose().starts_with(user.as_bytes()));
+        Some(named.or(is_only_login.then(Acl::creator_all))?.with_perms(entry.perms()))
+    };
+    acl.iter().map(reveal).collect()
 }
 
 /// Returns the bytes of the entries for the identities that a server has named. An address is no

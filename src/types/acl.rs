@@ -141,7 +141,7 @@ impl Acl {
     }
 
     /// Returns an entry that grants `perms` to the same identity.
-    pub(super) fn with_perms(&self, perms: Perms) -> Self {
+    pub(crate) fn with_perms(&self, perms: Perms) -> Self {
         Self { perms, ..self.clone() }
     }
 

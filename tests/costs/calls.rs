@@ -156,6 +156,15 @@ fn take_by_priority_beside_a_producer_costs_what_the_manual_says() {
 }
 
 #[test]
+fn removal_of_many_items_costs_what_the_manual_says() {
+    let open = |client: &Client| Queue::by_id(client, PATH);
+    Table::default().check("Queue", open, async |calls, queue| {
+        queue.put_all(vec![Item::new("job").with_id("7"); 30]).await.unwrap();
+        assert_eq!(calls.count("`remove` of 30 items", queue.remove("7")).await, 30);
+    });
+}
+
+#[test]
 fn revocation_of_many_readers_costs_what_the_manual_says() {
     let open = |client: &Client| ReadWriteLock::new(client, PATH);
     Table::default().check("ReadWriteLock", open, async |calls, lock| {

@@ -308,3 +308,13 @@ fn walk_of_ten_thousand_nodes_on_three_levels_takes_at_most_sixty_round_trips() 
     let [walk, ..] = round_trips(&tree(TREE, &[200, 7, 7]));
     assert!(walk <= 60, "{walk}");
 }
+
+#[test]
+fn copy_advances_the_counters_of_many_parents_together() {
+    let mut paths = vec![TREE.to_owned()];
+    for parent in 0..100 {
+        paths.extend([format!("{TREE}/{parent:03}"), format!("{TREE}/{parent:03}/job-0000000007")]);
+    }
+    let [.., copy] = round_trips(&paths);
+    assert!(copy <= 25, "{copy}");
+}

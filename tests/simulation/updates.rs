@@ -177,3 +177,34 @@ fn deadline_of_requests_does_not_end_a_call_that_waits_for_its_turn() {
         assert!(results.iter().all(Result::is_ok));
     });
 }
+
+/// Another process always writes before the slow closures have finished.
+#[test]
+fn slow_transactions_that_keep_losing_do_not_hold_up_an_update() {
+    Simulation::new(1).without_sockets().run(|world| async move {
+        let (client, rival) = (world.connect().await.unwrap(), world.connect().await.unwrap());
+        client.create("/n", "", CreateMode::Persistent).await.unwrap();
+
+        let slow = |_| {
+            client.transact(async |tx| {
+                tx.set("/n", tx.get("/n").await?.unwrap_or_default());
+                sleep(SECOND / 3).await; // virtual: the clock is paused
+                rival.set_data("/n", "", Version::ANY).await.map(drop)
+            })
+        };
+        let mut losing = pin!(join_all((0..20).map(slow)));
+        assert!(timeout(SECOND, &mut losing).await.is_err());
+
+        let mut is_first = true;
+        let overtaken_once = client.update("/n", |_| {
+            if std::mem::take(&mut is_first) {
+                drop(client.set_data("/n", "", Version::ANY));
+            }
+            ""
+        });
+        tokio::select! {
+            updated = timeout(2 * SECOND, overtaken_once) => assert!(updated.unwrap().is_ok()),
+            _ = losing => panic!("the transactions have ended first"),
+        }
+    });
+}

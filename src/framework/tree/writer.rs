@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::mem;
 
+use futures::future::try_join_all;
+
 use super::{Node, is_in_subtree};
 use crate::client::Client;
 use crate::error::{Error, ErrorKind, with_advice};
@@ -26,6 +28,8 @@ const SEQUENCE_MAX: u32 = 1_000_000;
 
 /// The maximum number of ACLs that are written at the same time.
 const ACL_REQUESTS_MAX: usize = 256;
+/// The maximum number of sequence counters that are advanced at the same time.
+const COUNTERS_MAX: usize = 64;
 
 /// The number of open parents from which a depth-first copy completes them early. Until then, the
 /// client keeps its permissions, so it can delete a copy that has failed.
@@ -174,16 +178,19 @@ impl<'a> Writer<'a> {
         self.send_batch().await?;
 
         let client = self.client;
+        let mut counters = Vec::new();
         let mut last_acls = Vec::new();
         for (parent, OpenParent { highest_number, last_acl }) in parents {
             let path = path::join(self.root, &parent);
-            // Otherwise new sequential nodes would overtake the imported ones, or collide with
-            // them.
-            if let Some(highest) = highest_number {
-                let advanced = advance_sequence(client, &path, highest).await;
-                advanced.map_err(|error| self.failed(error))?;
-            }
+            counters.extend(highest_number.map(|highest| (path.clone(), highest)));
             last_acls.extend(last_acl.map(|acl| (path, acl)));
+        }
+
+        // Otherwise new sequential nodes would overtake the imported ones, or collide with them.
+        for nodes in counters.chunks(client.pipeline_len(COUNTERS_MAX)) {
+            let advances =
+                nodes.iter().map(|(path, highest)| advance_sequence(client, path, *highest));
+            try_join_all(advances).await.map_err(|error| self.failed(error))?;
         }
 
         for nodes in last_acls.chunks(ACL_REQUESTS_MAX) {

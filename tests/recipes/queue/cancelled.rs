@@ -463,13 +463,18 @@ async fn running_take_without_a_witness_gets_the_item_that_close_cannot_put_back
     }
 }
 
-/// The item belongs to `shop`, and the worker's own nodes are open. The worker may read the whole
-/// ACL, or lacks the permission `a`, or may not create the item again.
+/// The item belongs to `shop`, and the worker's own nodes are open. The worker knows the whole ACL,
+/// or lacks the permission `a` for another user's entry, or may not create the item again.
 #[tokio::test(start_paused = true)]
 async fn cancelled_take_neither_exposes_nor_loses_its_item() {
-    for (item_perms, may_create) in
-        [(Perms::ALL, true), (Perms::READ | Perms::WRITE, true), (Perms::ALL, false)]
-    {
+    let writer = Acl::new(Perms::READ | Perms::WRITE, "auth", "").unwrap();
+    let other = Acl::new(Perms::READ, "digest", "a:mDmPUap4qvYwm+PZOtJ/scGyHLY=").unwrap();
+    for (acl, may_create, is_back) in [
+        (vec![Acl::creator_all(), other.clone()], true, true),
+        (vec![writer.clone()], true, true),
+        (vec![writer, other], true, false),
+        (vec![Acl::creator_all()], false, false),
+    ] {
         let race = Race::start().await;
         let login = ConnectOptions::new().auth("digest", "shop:x").default_acl(vec![Acl::open()]);
         let worker = login
@@ -477,7 +482,7 @@ async fn cancelled_take_neither_exposes_nor_loses_its_item() {
             .connect(&race.server.connect_string())
             .await
             .unwrap();
-        let private = worker.with_default_acl(vec![Acl::new(item_perms, "auth", "").unwrap()]);
+        let private = worker.with_default_acl(acl);
         for path in [QUEUE, &format!("{QUEUE}-witnesses")] {
             worker.ensure_path(path, Parents::Persistent).await.unwrap();
         }
@@ -493,7 +498,6 @@ async fn cancelled_take_neither_exposes_nor_loses_its_item() {
         }
         sleep(2 * SECOND).await; // virtual: the clock is paused
 
-        let is_back = item_perms == Perms::ALL && may_create;
         let read = race.other.get_data(&format!("{QUEUE}/qn-0000000000")).await.unwrap_err();
         assert_eq!(read.kind(), if is_back { ErrorKind::NoAuth } else { ErrorKind::NoNode });
         assert_eq!(queue.try_take().await.unwrap().unwrap(), b"job");

@@ -32,7 +32,7 @@ impl Queue {
     ///
     /// If the queue is [full](Self::with_capacity), the commit waits until there is room for one
     /// item, unless the transaction acknowledges an item of this queue. If the queue does not exist,
-    /// the transaction creates it, with its parents.
+    /// the transaction creates it, with its parents, even if it has deleted one of them.
     ///
     /// The queue must belong to the same ensemble as the transaction, whose session creates the
     /// item. The item gets the ACL and the compression of this handle's client.

@@ -2,9 +2,9 @@
 
 use std::sync::{Arc, OnceLock};
 
-use futures::future::{BoxFuture, FutureExt};
+use futures::future::{BoxFuture, FutureExt, join_all};
 use tokio::time::Instant;
-use znode::Client;
+use znode::{Client, Outcome};
 
 use super::delivery::{DeadLetters, Delivery};
 use crate::error::{RecipeError, RecipeErrorKind};
@@ -18,6 +18,9 @@ use crate::queue::take::Source;
 use crate::queue::take::pending_takes::{Claiming, PendingTakes, Taken};
 use crate::support::per_session::SessionState;
 use crate::support::retry::empty_if_no_node;
+
+/// The maximum number of items, or of shards, that `remove` works on at the same time.
+const REMOVALS_MAX: usize = 32;
 
 /// The settings of a [`Queue`](crate::queue::Queue), and what it remembers during a session.
 #[derive(Debug, Clone)]
@@ -109,13 +112,7 @@ impl SessionQueue {
         let mut names = empty_if_no_node(names).map_err(|error| self.paths.failed(error))?;
         names.retain(|name| Order::Id.id(name) == Some(id));
 
-        let mut removed = 0;
-        for name in names {
-            let is_removed =
-                self.remove_item(&name).await.map_err(|error| error.unknown_if(removed > 0))?;
-            removed += usize::from(is_removed);
-        }
-        Ok(removed)
+        remove_each(&names, |name| async { self.remove_item(name).await.map(usize::from) }).await
     }
 
     /// Removes the item with this name unless it is claimed. Returns whether it has done so.
@@ -161,6 +158,26 @@ impl SessionQueue {
         )?;
         Ok(())
     }
+}
+
+/// Calls `remove` for several of the `names` at a time, and adds up the numbers of removed items.
+pub(crate) async fn remove_each<'a, N, F: Future<Output = Result<usize, RecipeError>>>(
+    names: &'a [N],
+    remove: impl Fn(&'a N) -> F,
+) -> Result<usize, RecipeError> {
+    let mut removed = 0;
+    for batch in names.chunks(REMOVALS_MAX) {
+        let results = join_all(batch.iter().map(&remove)).await;
+        removed += results.iter().flatten().sum::<usize>();
+
+        // The error describes the whole call.
+        let errors: Vec<_> = results.into_iter().filter_map(Result::err).collect();
+        let is_unknown = errors.iter().any(|error| error.outcome() == Outcome::Unknown);
+        if let Some(error) = errors.first() {
+            return Err(error.clone().unknown_if(removed > 0 || is_unknown));
+        }
+    }
+    Ok(removed)
 }
 
 impl Source for SessionQueue {

@@ -342,7 +342,10 @@ impl Backlog {
             return !self.contention.needs_more_items(self.items.ready().len());
         }
 
-        if search.freshness == Freshness::Unchecked && list.keeps_growing() {
+        // A count would only lead to a list. With contenders, a call counts again after each miss,
+        // and most of those counts find nothing new.
+        let is_alone = !self.contention.has_contenders(now.elapsed);
+        if search.freshness == Freshness::Unchecked && is_alone && list.keeps_growing() {
             return false;
         }
 

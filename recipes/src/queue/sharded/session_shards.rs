@@ -13,7 +13,7 @@ use super::shard_search::ShardSearch;
 use super::shards::Shards;
 use crate::error::RecipeError;
 use crate::queue::acked::delivery::{DeadLetters, Delivery};
-use crate::queue::acked::session_queue::SessionQueue;
+use crate::queue::acked::session_queue::{SessionQueue, remove_each};
 use crate::queue::format::names::Order;
 use crate::queue::format::paths::QueuePaths;
 use crate::queue::item::Item;
@@ -96,12 +96,8 @@ impl SessionShards {
 
         crate::queue::take::release_cancelled(self).await;
         self.paths.sync().await?;
-        let mut removed = 0;
-        for name in self.shard_names().await? {
-            let from_shard = self.shard(&name).remove_after_sync(id).await;
-            removed += from_shard.map_err(|error| error.unknown_if(removed > 0))?;
-        }
-        Ok(removed)
+        let names = self.shard_names().await?;
+        remove_each(&names, |name| async { self.shard(name).remove_after_sync(id).await }).await
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {

@@ -4,8 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt, join};
-use znode::__private::acl::has_hidden_hash;
-use znode::__private::{ensure_parent, with_advice};
+use znode::__private::{ensure_parent, with_advice, with_known_hashes};
 use znode::{Client, Error, ErrorKind, Parents};
 
 use super::removal::{Removal, failed_with};
@@ -172,14 +171,14 @@ impl SessionSimpleQueue {
                 read => read.map_err(|error| self.failed(error))?,
             };
 
-            let acl = acl.ok().filter(|(acl, of)| of.czxid == stat.czxid && !has_hidden_hash(acl));
+            let acl = acl.ok().filter(|(_, of)| of.czxid == stat.czxid);
             let removal = Removal {
                 client,
                 unreturned: &self.unreturned,
                 path: &path,
                 data: &data,
                 version: stat.version,
-                acl: acl.map(|(acl, _)| acl),
+                acl: acl.and_then(|(acl, _)| with_known_hashes(client, &acl)),
             };
             match removal.commit(self.witnesses()).await {
                 Ok(Some(read)) => {
