@@ -212,7 +212,7 @@ fn explore_with_database(simulation: &Simulation, is_fenced: bool) {
 #[should_panic = "a former holder has overwritten a checkpoint"]
 fn checkpoint_in_a_database_is_overwritten_without_a_fence() {
     // Only a late write shows the mistake, so the other faults need not grow with the scale.
-    explore_with_database(&Simulation::new(1).run_limit(4).delay_limit(8), false);
+    explore_with_database(&Simulation::new(1).run_limit(4).delay_limit(100), false);
 }
 
 #[test]

@@ -177,7 +177,10 @@ pub(super) async fn add_with<F: Future<Output = Effect>>(
     let delta = i64::try_from(process.random_below(NUMBER_MAX)).unwrap() + 1;
     let index = locked(observed).begin(process, COUNTER, Operation::Add(delta));
     let effect = call(cached_counter(process), delta).await;
-    locked(observed).finish(index, effect, None);
+    // A cancelled `ack_and_add` continues, so it can still share a write with later additions.
+    if effect != Effect::Unknown {
+        locked(observed).finish(index, effect, None);
+    }
 }
 
 fn cached_counter(process: &Process) -> Counter<i64> {

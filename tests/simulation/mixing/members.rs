@@ -32,7 +32,9 @@ pub(super) async fn leader_changes(process: &Process) -> Option<()> {
     let changes = cached_latch(process).changes();
 
     let follow = follow(process, scope, changes, |leader, committed| {
-        let contenders = committed.children(&server_path(LATCH));
+        // An anchor is no contender.
+        let mut contenders = committed.children(&server_path(LATCH));
+        contenders.retain(|(path, _)| sequence_number(path).is_some());
         let first = contenders.into_iter().min_by_key(|(path, _)| sequence_number(path));
         leader.as_ref().map(|leader| leader.epoch) == first.map(|(_, czxid)| czxid)
     });
