@@ -20,6 +20,7 @@ use znode_recipes::{
 use znode_tests::support::spawn;
 
 use crate::fixture::{Fixture, Wire, is_pending, soon};
+use crate::race::Race;
 
 const COUNTER: &str = "/counters/one";
 
@@ -178,8 +179,8 @@ async fn an_addition_whose_future_is_dropped_counts_once_or_not_at_all() {
     let theirs = counter(&other);
     soon(theirs.add(1)).await.unwrap();
     for is_cut in [false, true] {
-        // The first addition of a handle reads, creates its witness, reads again, and writes.
-        for (op, count) in [(GetData, 0), (GetData, 1), (Multi, 1), (GetData, 2), (Multi, 2)] {
+        // The first addition of a handle creates its witness, reads, and writes.
+        for (op, count) in [(GetData, 0), (Multi, 1), (GetData, 1), (Multi, 2)] {
             let (client, wire) = fixture.connect_wired().await;
             let before = soon(theirs.add(0)).await.unwrap();
             if is_cut {
@@ -275,10 +276,10 @@ async fn a_counter_replaces_a_helper_node_that_another_client_has_changed() {
     assert_eq!(soon(client.get_children(COUNTER)).await.unwrap().len(), 1);
 }
 
-#[tokio::test]
+/// The clock is paused, because an addition after a pause also reads.
+#[tokio::test(start_paused = true)]
 async fn an_addition_to_a_counter_takes_one_request() {
-    let fixture = Fixture::start().await;
-    let (client, wire) = fixture.connect_wired().await;
+    let Race { client, wire, server: _server, .. } = Race::start().await;
     let counter = counter(&client);
     soon(counter.add(1)).await.unwrap();
     let before = wire.requests();
