@@ -21,6 +21,7 @@ use crate::error::RecipeError;
 use crate::node::witness::Witnesses;
 use crate::support::in_task::ScopedTask;
 use crate::support::retry::RetryBackoff;
+use crate::support::runtime::yield_once;
 
 /// How long a change tries again while other clients write first. After that, it fails.
 const CONFLICT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -193,7 +194,7 @@ impl Task {
             let reading = async {
                 if needs_witness {
                     // The task of the witnesses sends the creation, which should come first.
-                    tokio::task::yield_now().await;
+                    yield_once().await;
                 }
                 self.store.read(progress.is_synced).await
             };

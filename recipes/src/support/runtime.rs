@@ -35,3 +35,16 @@ pub(crate) fn task_result<T>(joined: Result<T, JoinError>) -> Option<T> {
         Err(_) => None,
     }
 }
+
+/// Lets the tasks run that are ready now. It needs no particular runtime.
+pub(crate) async fn yield_once() {
+    let mut has_yielded = false;
+    std::future::poll_fn(|cx| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return std::task::Poll::Ready(());
+        }
+        cx.waker().wake_by_ref();
+        std::task::Poll::Pending
+    })
+    .await;
+}

@@ -5,11 +5,9 @@
 //! the call may wait. A call that needs only a count reads it before its turn.
 
 use std::fmt;
-use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::Poll;
 use std::time::Duration;
 
 use futures::future::try_join_all;
@@ -25,7 +23,7 @@ use super::wait_queue::{WaitQueueEntry, timeout_behind};
 use crate::error::RecipeError;
 use crate::queue::format::names::ItemPosition;
 use crate::queue::format::paths::QueuePaths;
-use crate::support::runtime::{Runtime, wall_clock_ms};
+use crate::support::runtime::{Runtime, wall_clock_ms, yield_once};
 use crate::support::shared_future::{SharedFuture, WeakFuture};
 use crate::support::telemetry;
 
@@ -327,17 +325,4 @@ impl Call {
         entry.wait(paths).await?;
         Ok(if entry.is_head() { Role::Watcher } else { Role::Queued })
     }
-}
-
-/// Lets the tasks run that are ready now. It needs no particular runtime.
-async fn yield_once() {
-    let mut has_yielded = false;
-    poll_fn(|cx| {
-        if std::mem::replace(&mut has_yielded, true) {
-            return Poll::Ready(());
-        }
-        cx.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await;
 }
