@@ -54,7 +54,8 @@ where
 {
     let client = sender.client().clone();
     let mut extension: Option<Box<dyn Extension>> = Some(Box::new(Joint::new(sender)));
-    let result = transact_extended(&client, &mut extension, validates_errors, body).await;
+    // Boxed, because this future is large, and would be a part of each caller's.
+    let result = Box::pin(transact_extended(&client, &mut extension, validates_errors, body)).await;
 
     let joint = extension.and_then(|joint| (joint as Box<dyn Any>).downcast::<Joint>().ok());
     let sender = joint.and_then(|joint| joint.sender).expect("a transaction keeps its extension");

@@ -254,7 +254,7 @@ impl<'a> Holder<'a> {
         let process = self.process;
         let node_existed = self.node_exists();
         if process.once_in(4) {
-            return self.guarded_transaction(client).await;
+            return Box::pin(self.guarded_transaction(client)).await;
         }
 
         let write = client.set_data(&process.path(""), "", Version::ANY);

@@ -475,7 +475,7 @@ impl QueueUser {
             return;
         }
 
-        self.end_delivery(delivery, &tracked).await;
+        Box::pin(self.end_delivery(delivery, &tracked)).await;
         // Promise (recipe): a delivery that has ended counts as lost.
         if let Some(lost) = lost {
             lost.await;
