@@ -260,6 +260,7 @@ fn reconfiguration_that_only_one_server_knows_is_discarded() {
 fn reconfiguration_without_a_logged_transaction_is_discarded() {
     let mut world = world(3, 0);
     let leads = leader(&world);
+    let committed = agreed(&world, leads).clone();
     (0..3).for_each(|other| cut(&mut world, leads, other));
     let zxid = change(&mut world, leads, &request("", "1"));
     // The configuration is on the disk, but not the transaction.
@@ -267,9 +268,10 @@ fn reconfiguration_without_a_logged_transaction_is_discarded() {
     disk.complete();
     disk.waiting.clear();
     (0..3).for_each(|server| world.kill(server));
+    let stored = world.servers[leads].disk.quorums(&committed);
+    assert_eq!(stored.last_seen().version, zxid);
     world.cut.clear();
     (0..3).for_each(|server| world.start(server));
-    assert_eq!(peer(&world, leads).state.proposed_version(), Some(zxid));
     settle(&mut world);
     assert_eq!(leader(&world), leads);
     for server in 0..3 {
@@ -278,6 +280,26 @@ fn reconfiguration_without_a_logged_transaction_is_discarded() {
     }
     let digests = world.digests();
     assert!(digests.iter().all(|digest| *digest == digests[0]), "{digests:?}");
+}
+
+/// The joining server can neither lead, nor vote for a server whose log is shorter than its own.
+#[test]
+fn leader_is_elected_if_only_a_joining_server_has_logged_the_reconfiguration() {
+    let mut world = world(1, 1);
+    let zxid = change(&mut world, 0, &request("server.2=h2:1:2;9", ""));
+    // The configuration is on the leader's disk, but not the transaction.
+    let disk = &mut world.servers[0].disk;
+    disk.complete();
+    disk.waiting.clear();
+    world.servers[0].is_paused = true;
+    pass(&mut world, Duration::from_millis(60));
+    assert!(world.servers[1].disk.holds(zxid));
+
+    world.kill(0);
+    world.end_faults();
+    settle(&mut world);
+    assert!(world.is_settled());
+    assert_eq!(voters(&world, 1), [1]);
 }
 
 #[test]

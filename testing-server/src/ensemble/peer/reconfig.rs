@@ -39,6 +39,18 @@ impl PeerState {
         }
     }
 
+    /// Discards a proposed configuration if the log does not contain its transaction, as after a
+    /// power failure. This server has then not acknowledged it, and must not complete it as a
+    /// leader. Nor may its election wait for a new voter that has the transaction: that server can
+    /// neither lead, nor vote for a shorter log.
+    pub(super) fn discard_unlogged_config(&mut self, settings: &Settings, out: &mut Outbox) {
+        let version = self.quorums.last_seen().version;
+        // A version with the counter zero is that of an initial configuration, without a transaction.
+        if version.counter() > 0 && version > self.history.last_logged() {
+            self.record_proposed_config(self.quorums.committed.clone(), settings, out);
+        }
+    }
+
     /// Commits a configuration. Returns the previous one if it differs in more than its version.
     pub(crate) fn commit_config(
         &mut self,

@@ -141,6 +141,7 @@ impl QuorumPeer {
         state.election_began = Some(replica.now);
         replica.stats.looking += 1;
 
+        state.discard_unlogged_config(&replica.settings, out);
         let vote = state.initial_vote(replica);
         let mut messages = Vec::new();
         state.election.look_for_leader(replica.now, vote, &state.quorums, &mut messages);

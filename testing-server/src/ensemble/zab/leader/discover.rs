@@ -5,7 +5,6 @@ use std::collections::VecDeque;
 
 use znode::__private::proto::{Decoder, JutePut, Zxid};
 
-use super::reconfig::discard_unlogged_config;
 use super::{Leader, LeaderRole, LearnerHandler, Phase, Stage};
 use crate::core::Replica;
 use crate::core::input::{ConnId, EpochKind};
@@ -34,8 +33,6 @@ impl Leader {
         replica: &mut Replica,
         out: &mut Outbox,
     ) -> Result<Self, String> {
-        discard_unlogged_config(peer, &replica.settings, out);
-
         let accepted = peer.epochs.accepted;
         if accepted >= EPOCH_MAX {
             return Err(format!(

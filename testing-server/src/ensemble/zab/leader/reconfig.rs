@@ -9,8 +9,6 @@ use znode::__private::proto::{ErrorCode, JutePut, SessionId, Zxid};
 use super::{Leader, LeaderRole, LearnerHandler, Proposer};
 use crate::core::Replica;
 use crate::core::outbox::Outbox;
-use crate::core::settings::Settings;
-use crate::ensemble::peer::PeerState;
 use crate::ensemble::peer::roles::RoleChange;
 use crate::ensemble::quorum::{QuorumConfig, Quorums, Sid};
 use crate::ensemble::zab::history::Entry;
@@ -32,17 +30,6 @@ pub(super) fn designated_leader(
     // Among equals, the lowest number wins.
     let others = next.voters().filter(|sid| *sid != me);
     others.max_by_key(|sid| (acked_by(*sid), Reverse(*sid))).unwrap_or(me)
-}
-
-/// Discards a proposed configuration if the log does not contain its transaction. This can happen
-/// after a power failure. No quorum can have committed the configuration in this case, so a new
-/// leader must not complete it.
-pub(super) fn discard_unlogged_config(peer: &mut PeerState, settings: &Settings, out: &mut Outbox) {
-    let version = peer.quorums.last_seen().version;
-    // A version with the counter zero is that of an initial configuration, without a transaction.
-    if version.counter() > 0 && version > peer.history.last_logged() {
-        peer.record_proposed_config(peer.quorums.committed.clone(), settings, out);
-    }
 }
 
 impl Proposer<'_> {
