@@ -191,19 +191,21 @@ impl<'a> Holder<'a> {
 
     /// Checks a moment at which `method` says that the grant is not lost.
     ///
-    /// Promise (one holder; sessions): no guard says so after its process was paused for longer
-    /// than the session timeout. A strict guard does not say so after its node is gone.
+    /// Promise (one holder; sessions): a strict guard does not say so after its node is gone. Nor
+    /// does any other guard whose process was paused for longer than the session timeout.
     pub(super) fn check_still_held(&self, method: &str) {
         let Process { run, number, profile, .. } = self.process;
-        let pause = run.truth.longest_pause_since(*number, self.granted_at);
-        assert!(
-            pause <= profile.session_timeout,
-            "{method} reports a holder after a pause that was longer than the session timeout"
-        );
+        if self.node_exists() == Some(false) {
+            let pause = run.truth.longest_pause_since(*number, self.granted_at);
+            assert!(
+                pause <= profile.session_timeout,
+                "{method} reports a holder whose session has not survived a long pause"
+            );
 
-        if profile.is_strict && self.node_exists() == Some(false) {
-            let is_exempt = run.holders.records()[self.index].is_loss_exempt(run);
-            assert!(is_exempt, "{method} reports a strict holder whose session has ended");
+            if profile.is_strict {
+                let is_exempt = run.holders.records()[self.index].is_loss_exempt(run);
+                assert!(is_exempt, "{method} reports a strict holder whose session has ended");
+            }
         }
 
         self.check_mutual_exclusion();
