@@ -17,7 +17,8 @@ pub use crate::framework::containers::with_container_mode;
 pub use crate::framework::create_or_set::set_existing;
 pub use crate::framework::late::SendMark;
 pub use crate::framework::parents::ensure_parent;
-pub use crate::framework::resends::Resends;
+pub use crate::framework::resends::{LOST_REPLIES_MAX, Resends};
+pub use crate::framework::retry_idempotent::{RetryBackoff, is_transient_for_write};
 pub use crate::framework::sequence_counter::{advance_sequence, sequence_counter};
 pub use crate::framework::sweeper::{CleanupOp, OrphanNode, Ownership};
 pub use crate::framework::transact::extension::{

@@ -1,7 +1,7 @@
 //! Deletes a node with everything below it.
 
 use super::anchors::{ANCHOR, is_anchor, refuse_anchor};
-use super::resends::ATTEMPTS_MAX;
+use super::resends::LOST_REPLIES_MAX;
 use super::retry_idempotent::{is_transient, transient_policy};
 use crate::client::Client;
 use crate::error::whole_call::may_have_changed;
@@ -29,7 +29,7 @@ const ROUNDS_MAX: usize = 16;
 
 /// How often in a row the connection may be lost. Halving the batch size down to one node takes up
 /// to nine of these attempts.
-const CONNECTION_LOSSES_MAX: usize = 2 * ATTEMPTS_MAX;
+const CONNECTION_LOSSES_MAX: usize = 2 * LOST_REPLIES_MAX;
 
 /// Limits the size of one call's transactions. A server closes the connection after a request that
 /// is longer than its `jute.maxbuffer`, so each lost transaction halves the later ones.

@@ -49,7 +49,7 @@ mod tree;
 
 mod quota;
 
-mod retry_idempotent;
+pub(crate) mod retry_idempotent;
 
 mod proven;
 

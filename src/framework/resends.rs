@@ -7,7 +7,7 @@ use crate::error::{Error, Outcome};
 /// The maximum number of attempts for a write that has not taken effect, and whose reply was lost
 /// each time. A server closes the connection after a request that is too long for it, and would do
 /// so each time.
-pub(super) const ATTEMPTS_MAX: usize = 10;
+pub const LOST_REPLIES_MAX: usize = 10;
 
 /// Decides whether a failed write is sent again, and backs off before that.
 ///
@@ -47,7 +47,7 @@ impl Resends {
         if Self::needs_check(&error) {
             self.lost_replies += 1;
         }
-        if !is_transient(&error) || self.lost_replies >= ATTEMPTS_MAX {
+        if !is_transient(&error) || self.lost_replies >= LOST_REPLIES_MAX {
             return Err(error);
         }
 

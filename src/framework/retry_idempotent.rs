@@ -3,7 +3,7 @@
 use std::future::Future;
 use std::time::Duration;
 
-use futures::future::{BoxFuture, FutureExt};
+use futures::future::BoxFuture;
 
 use crate::client::Client;
 use crate::error::refusals::ErrorClass;
@@ -35,7 +35,7 @@ pub(super) fn transient_policy() -> RetryPolicy {
 /// Few requests are retried. So the counters are created after the first failure, and the future of
 /// [`wait`](Self::wait) is boxed: otherwise both would take up most of the future of every request.
 #[derive(Debug)]
-pub(super) struct RetryBackoff {
+pub struct RetryBackoff {
     immediate_retries: u32,
     retries: Option<Box<RetriesByCause>>,
 }
@@ -50,12 +50,16 @@ struct RetriesByCause {
 impl RetryBackoff {
     /// Creates the backoff for one request. After a lost connection, the first `immediate_retries`
     /// have no delay.
-    pub(super) fn new(immediate_retries: u32) -> Self {
+    pub fn new(immediate_retries: u32) -> Self {
         Self { immediate_retries, retries: None }
     }
 
-    /// Waits until the next attempt is due, after one has failed with `error`.
-    pub(super) fn wait<'a>(&'a mut self, client: &'a Client, error: &Error) -> BoxFuture<'a, ()> {
+    /// Waits until the next attempt is due, after one has failed with `error`. After a refusal
+    /// of a read-only server, also waits for another server.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the failed attempt may still count.
+    pub fn wait<'a>(&'a mut self, client: &'a Client, error: &Error) -> BoxFuture<'a, ()> {
         let by_cause = self
             .retries
             .get_or_insert_with(|| Box::new(RetriesByCause::new(self.immediate_retries)));
@@ -64,8 +68,14 @@ impl RetryBackoff {
             _ => &mut by_cause.connection_loss,
         };
 
-        // These retries have no limit, so the result is not an error.
-        retries.pause(client, ()).map(drop).boxed()
+        let is_read_only = error.kind() == ErrorKind::NotReadOnly;
+        Box::pin(async move {
+            // These retries have no limit, so the result is not an error.
+            let _ = retries.pause(client, ()).await;
+            if is_read_only {
+                client.until_writable().await;
+            }
+        })
     }
 }
 
@@ -169,9 +179,6 @@ impl Client {
                 Err(error) if is_transient_for_write(&error) => {
                     may_be_done |= may_have_changed(&error);
                     backoff.wait(self, &error).await;
-                    if error.kind() == ErrorKind::NotReadOnly {
-                        self.until_writable().await;
-                    }
                 }
                 result => return result.map_err(|error| error.unknown_if(may_be_done)),
             }
@@ -187,7 +194,7 @@ pub(super) fn is_transient(error: &Error) -> bool {
 
 /// Returns whether a write has failed, but may succeed later: it got no reply, or the server is
 /// read-only.
-pub(super) fn is_transient_for_write(error: &Error) -> bool {
+pub fn is_transient_for_write(error: &Error) -> bool {
     is_connection_loss(error) || ErrorClass::of(error) == ErrorClass::Busy
 }
 

@@ -22,7 +22,7 @@ use crate::error::RecipeError;
 use crate::support::debug::debug_fields;
 use crate::support::per_session::SessionState;
 use crate::support::recipe_span::RecipeSpan;
-use crate::support::retry::{RetryBackoff, races};
+use crate::support::retry::{ConflictBackoff, races};
 
 /// The name of the node that a member creates once enough members are present.
 pub(super) const READY: &str = "ready";
@@ -176,7 +176,7 @@ impl Entrance {
     /// Waits until enough members are present. Returns `false` if this member's node does not exist
     /// any more.
     async fn wait_for_others(&self, member: &mut Member) -> Result<bool, RecipeError> {
-        let mut backoff = RetryBackoff::new();
+        let mut backoff = ConflictBackoff::new();
         // A watcher that has not fired is kept until the next one is set, so that no event is lost
         // between the two.
         let mut previous_watcher = None;

@@ -16,7 +16,7 @@ use crate::node::witness::{Committed, Witnesses};
 use crate::support::in_task::in_task;
 use crate::support::per_session::SessionState;
 use crate::support::recipe_span::RecipeSpan;
-use crate::support::retry::RetryBackoff;
+use crate::support::retry::ConflictBackoff;
 
 /// A configuration in one session.
 #[derive(Debug)]
@@ -64,7 +64,7 @@ impl Publisher {
         let _change_guard = self.change_lock.lock().await;
         let mut sync_first = false;
         let mut may_lack_versions = false;
-        let mut backoff = RetryBackoff::new();
+        let mut backoff = ConflictBackoff::new();
         let mut denials = Denials::default();
         let _kept_witness = self.witnesses().keep();
 

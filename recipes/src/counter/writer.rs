@@ -20,7 +20,7 @@ use super::turns::Turns;
 use crate::error::RecipeError;
 use crate::node::witness::Witnesses;
 use crate::support::in_task::ScopedTask;
-use crate::support::retry::RetryBackoff;
+use crate::support::retry::ConflictBackoff;
 use crate::support::runtime::yield_once;
 
 /// How long a change tries again while other clients write first. After that, it fails.
@@ -70,7 +70,7 @@ struct Progress {
     outdated: Option<Version>,
     contention: Contention,
     /// The backoff after the node, its parent or the witness was created or deleted.
-    race_backoff: RetryBackoff,
+    race_backoff: ConflictBackoff,
     denials: Denials,
 }
 
@@ -316,7 +316,7 @@ impl Progress {
             is_synced: false,
             outdated: None,
             contention: Contention::new(),
-            race_backoff: RetryBackoff::new(),
+            race_backoff: ConflictBackoff::new(),
             denials: Denials::default(),
         }
     }

@@ -130,7 +130,7 @@ impl Election {
         loop {
             match self.acquire(interruption.sessions()).await {
                 Ok(guard) => return Ok(guard),
-                Err(error) => interruption.recover_if_transient(error).await?,
+                Err(error) => interruption.recover_if_busy(error).await?,
             }
         }
     }

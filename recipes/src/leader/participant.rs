@@ -5,7 +5,7 @@ use znode::{ErrorKind, SessionId, Zxid};
 
 use crate::error::LockError;
 use crate::lock::acquire::LockQueue;
-use crate::support::retry::RetryBackoff;
+use crate::support::retry::ConflictBackoff;
 
 /// A participant of an election: the leader, or a candidate that waits.
 ///
@@ -66,7 +66,7 @@ pub(super) async fn all(queue: &LockQueue) -> Result<Vec<Participant>, LockError
 /// # Errors
 /// As [`LockQueue::contenders`].
 pub(super) async fn leader(queue: &LockQueue) -> Result<Option<Participant>, LockError> {
-    let mut backoff = RetryBackoff::new();
+    let mut backoff = ConflictBackoff::new();
     loop {
         let paths = queue.contenders(|_, path| path).await?;
         let Some(path) = paths.into_iter().next() else { return Ok(None) };

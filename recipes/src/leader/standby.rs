@@ -259,7 +259,7 @@ impl HotStandby {
                 (Ok(None), None) => interruption.reset(),
                 // A supervised instance continues in the next session, or after a temporary
                 // error.
-                (Err(error), None) => interruption.recover_if_transient(error).await?,
+                (Err(error), None) => interruption.recover_if_busy(error).await?,
             }
         }
     }

@@ -10,7 +10,7 @@ use znode::{Client, CreateMode, Error, ErrorKind, OneshotWatcher, Outcome, Versi
 use crate::counter::Counter;
 use crate::error::LockError;
 use crate::node::overwrite::{overwrite, overwritten};
-use crate::support::retry::{RetryBackoff, make_parent, races};
+use crate::support::retry::{ConflictBackoff, make_parent, races};
 
 /// The maximum number of leases of a semaphore.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -79,7 +79,7 @@ async fn store(
 ) -> Result<(), LockError> {
     let data = encode(limit);
     let mut races = races();
-    let mut backoff = RetryBackoff::new();
+    let mut backoff = ConflictBackoff::new();
 
     loop {
         let (current, stat) =

@@ -20,7 +20,7 @@ use crate::guard::validity::Validity;
 use crate::guard::{Guard, GuardedClient, LostReason};
 use crate::node::Mode;
 use crate::support::per_session::PerSession;
-use crate::support::retry::RetryBackoff;
+use crate::support::retry::ConflictBackoff;
 
 /// Several locks that are acquired together: all of them, or none.
 ///
@@ -232,7 +232,7 @@ impl MultiLock {
             queues.iter().all(|queue| queue.client.session_id() == client.session_id());
         let is_supervised = self.queues.iter().all(|queue| queue.supervisor().is_some());
 
-        let mut backoff = RetryBackoff::new();
+        let mut backoff = ConflictBackoff::new();
         let acquired = loop {
             match acquire_all(queues.clone(), wait).await {
                 // A strict lock is lost before its session, and the deletion of a node can be

@@ -8,7 +8,7 @@ use crate::error::LockError;
 use crate::guard::REVOKE;
 use crate::node::overwrite::overwrite;
 use crate::node::sequence::ContenderNode;
-use crate::support::retry::RetryBackoff;
+use crate::support::retry::ConflictBackoff;
 
 impl LockQueue {
     /// Returns all clients that hold the lock or wait for it, in the order of the queue. `to_item`
@@ -53,7 +53,7 @@ impl LockQueue {
     /// Returns `false` if this node does not exist any more.
     pub(crate) async fn revoke(&self, holder: &str) -> Result<bool, LockError> {
         let client = &self.client;
-        let mut backoff = RetryBackoff::new();
+        let mut backoff = ConflictBackoff::new();
         loop {
             let read = client.retry_idempotent(|| client.exists(holder)).await;
             let Some(stat) = read.map_err(|error| self.client_error(error))? else {

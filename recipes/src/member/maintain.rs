@@ -3,7 +3,10 @@
 use std::future::pending;
 use std::sync::Arc;
 
-use znode::__private::{Denials, KeptBy, Resends, allow_data, find_own, may_have_changed};
+use znode::__private::{
+    Denials, KeptBy, LOST_REPLIES_MAX, Resends, allow_data, find_own, is_transient_for_write,
+    may_have_changed,
+};
 use znode::{
     Client, CreateMode, Error, ErrorKind, OneshotWatcher, Op, OpResult, Outcome, Parents,
     SessionId, Stat, Version, Zxid,
@@ -17,8 +20,7 @@ use super::upkeep::{Lifetime, NodeSpec};
 use crate::error::RecipeError;
 use crate::node::overwrite::{has_data, overwritten};
 use crate::node::owned_node::OwnedNode;
-use crate::support::interruption::{Refusals, is_transient};
-use crate::support::retry::{ATTEMPTS_MAX, is_retryable};
+use crate::support::interruption::{Refusals, is_busy};
 
 /// Maintains a node in one session: creates it, and recreates it whenever it is deleted.
 #[derive(Debug)]
@@ -88,7 +90,7 @@ impl Maintainer {
                 Ok(None) => self.adopt_existing(&requested).await,
                 // Too many requests are pending, or no server accepts writes. Both can pass in
                 // this session, so the error is only recorded for the backoff, and not reported.
-                Err(error) if is_transient(&error) => {
+                Err(error) if is_busy(&error) => {
                     refusals.record(&self.recipe_error(error));
                     refusals.back_off(&self.client).await;
                     continue;
@@ -319,7 +321,7 @@ impl Maintainer {
         }
 
         let losses = self.connection_losses.increment(requested.number);
-        if losses >= ATTEMPTS_MAX { Err(error) } else { Ok(()) }
+        if losses >= LOST_REPLIES_MAX { Err(error) } else { Ok(()) }
     }
 
     /// Uses the node that already exists at the path, if this client is allowed to use it, and
@@ -437,7 +439,7 @@ impl Maintainer {
                 self.record_connection_loss(requested, error)?;
                 Ok(None)
             }
-            Err(error) if needs_reread(&error) || is_retryable(&error) => Ok(None),
+            Err(error) if needs_reread(&error) || is_transient_for_write(&error) => Ok(None),
             Err(error) => Err(error),
         }
     }

@@ -23,7 +23,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
 use futures::future::ready;
-use znode::__private::{ChildNames, CleanupOp, ClientInternals, OrphanNode, SendMark, child_names};
+use znode::__private::{
+    ChildNames, CleanupOp, ClientInternals, OrphanNode, SendMark, child_names,
+    is_transient_for_write,
+};
 use znode::{
     Client, CreateMode, Created, Error, ErrorKind, Op, OpResult, Outcome, Parents, Path, Reply,
     Version, Zxid,
@@ -34,7 +37,7 @@ use super::layout::NameOptions;
 use super::mode::Mode;
 use super::sequence::Naming;
 use super::tombstone::Tombstone;
-use crate::support::retry::{empty_if_no_node, is_retryable};
+use crate::support::retry::empty_if_no_node;
 use crate::support::runtime::Runtime;
 
 /// A handle to the ephemeral sequential node by which a client waits for a lock or holds it. The
@@ -434,7 +437,7 @@ impl Node {
                 Ok(removal) => return Ok(removal),
                 // A read-only server refuses a `sync`, too. So this waits for a server that accepts
                 // writes.
-                Err(error) if is_retryable(&error) => {
+                Err(error) if is_transient_for_write(&error) => {
                     let client = &self.client;
                     client.retry_idempotent_write(|| client.sync("/")).await?;
                 }
@@ -465,7 +468,7 @@ impl Node {
                     self.begin_delete();
                 }
                 State::Deleting { path, reply } => match reply.await {
-                    Err(error) if is_retryable(&error) => {
+                    Err(error) if is_transient_for_write(&error) => {
                         let may_be_done = error.outcome() == Outcome::Unknown;
                         self.state = State::DeleteFailed { path: mem::take(path), may_be_done };
                     }

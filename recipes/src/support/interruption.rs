@@ -97,8 +97,8 @@ impl<E: SessionError> Interruption<E> {
     ///
     /// # Errors
     /// Returns `error` if it has another cause, or if there will be no other session.
-    pub(crate) async fn recover_if_transient(&mut self, error: E) -> Result<(), E> {
-        let is_temporary = error.client_error().is_some_and(is_transient);
+    pub(crate) async fn recover_if_busy(&mut self, error: E) -> Result<(), E> {
+        let is_temporary = error.client_error().is_some_and(is_busy);
         if !is_temporary || !self.sessions.is_supervised() {
             return self.next_session(error).await;
         }
@@ -132,6 +132,6 @@ impl<E: SessionError> Interruption<E> {
 
 /// Returns whether a refusal is temporary: it may end in the same session, without any action of an
 /// operator.
-pub(crate) fn is_transient(error: &Error) -> bool {
+pub(crate) fn is_busy(error: &Error) -> bool {
     ErrorClass::of(error) == ErrorClass::Busy
 }

@@ -1,9 +1,9 @@
-//! The retries of recipes: after which errors, how often, and with which backoff.
+//! The retries of recipes after a race with another client. After a lost connection or an overload,
+//! they follow the client's rule, `RetryBackoff`.
 
 use std::time::Duration;
 
 use znode::__private::ensure_parent;
-use znode::__private::refusals::ErrorClass;
 use znode::{Client, Error, ErrorKind, Parents, Retries, RetryPolicy};
 
 /// How often an operation creates a missing node before it fails. Each time, another client has
@@ -18,11 +18,6 @@ const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// the first retries are likely to succeed.
 const IMMEDIATE_RETRIES: u32 = 3;
 
-/// How often a write is sent if the connection is lost each time and the write was not executed.
-/// After that, the caller gets an error. The write itself may be the reason: a server closes the
-/// connection after a request that is too long for it, and would do so each time.
-pub(crate) const ATTEMPTS_MAX: usize = 10;
-
 /// Returns the limited retries of an operation that fails because a node that it needs does not
 /// exist, or exists already.
 pub(crate) fn races() -> Retries {
@@ -30,12 +25,11 @@ pub(crate) fn races() -> Retries {
 }
 
 /// The exponential backoff of an operation that is retried without a limit until it succeeds. No
-/// limit is needed, because each failure means that another client has succeeded, or that the
-/// connection was lost before the request was sent.
+/// limit is needed, because each failure means that another client has succeeded.
 #[derive(Debug)]
-pub(crate) struct RetryBackoff(Retries);
+pub(crate) struct ConflictBackoff(Retries);
 
-impl RetryBackoff {
+impl ConflictBackoff {
     pub(crate) fn new() -> Self {
         Self(policy().retries())
     }
@@ -47,18 +41,6 @@ impl RetryBackoff {
     pub(crate) async fn next(&mut self, client: &Client) {
         // These retries have no limit, so this call does not return an error.
         let _ = self.0.pause(client, ()).await;
-    }
-
-    /// Waits after a server has refused a write for a temporary reason, until the next attempt is
-    /// due. If the client is connected to a read-only server, also waits for another server.
-    ///
-    /// # Cancel safety
-    /// If the future is dropped, the failed attempt still counts.
-    pub(crate) async fn after(&mut self, client: &Client, refused: &Error) {
-        self.next(client).await;
-        if refused.kind() == ErrorKind::NotReadOnly {
-            client.until_writable().await;
-        }
     }
 }
 
@@ -78,12 +60,6 @@ pub(crate) async fn make_parent(client: &Client, path: &str, missing: Error) -> 
         None | Some("/") => Err(missing),
         Some(parent) => ensure_parent(client, parent, Parents::Persistent).await,
     }
-}
-
-/// Returns whether a write has failed for a temporary reason, so that it can be sent again, to this
-/// server or another one.
-pub(crate) fn is_retryable(error: &Error) -> bool {
-    error.kind() == ErrorKind::ConnectionLoss || ErrorClass::of(error) == ErrorClass::Busy
 }
 
 /// Returns whether an error means that a listed node exists, but that this client cannot read it.

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use futures::future::{TryFutureExt, join_all, try_join};
 use znode::__private::{
-    ANCHOR, ensure_parent, read_after_sync, with_container_mode, yield_on_error,
+    ANCHOR, LOST_REPLIES_MAX, RetryBackoff, ensure_parent, read_after_sync, with_container_mode,
+    yield_on_error,
 };
 use znode::{Client, CreateMode, Error, ErrorKind, Op, Outcome, Parents, Version};
 
@@ -16,9 +17,7 @@ use super::archive_parents::MissingParents;
 use super::coordinator_node::CoordinatorNode;
 use super::decision::TransactionRole;
 use super::limits::check_limits;
-use super::participant_io::{
-    CONNECTION_LOSSES_MAX, ParticipantIo, decode_record, read_node, send_multi, sync,
-};
+use super::participant_io::{ParticipantIo, decode_record, read_node, send_multi, sync};
 use super::proposal::Proposal;
 use super::record::{Header, Record, decode_vote, encode_vote};
 use super::retention;
@@ -26,7 +25,7 @@ use super::state::Transaction;
 use crate::error::RecipeError;
 use crate::member::child;
 use crate::support::per_session::SessionState;
-use crate::support::retry::{RetryBackoff, empty_if_no_node, is_unreadable, races};
+use crate::support::retry::{empty_if_no_node, is_unreadable, races};
 
 /// The default timeout for a decision.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -202,7 +201,7 @@ impl Coordinator {
         let client = &self.client;
         let mut connection_losses = 0;
         let mut race_retries = races();
-        let mut unsent_backoff = RetryBackoff::new();
+        let mut unsent_backoff = RetryBackoff::new(1);
         let mut missing = MissingParents::default();
 
         loop {
@@ -218,7 +217,7 @@ impl Coordinator {
             // The operation with the index 0 creates the transaction's own node.
             match (error.kind(), error.op_index()) {
                 (ErrorKind::ConnectionLoss, _) if error.outcome() == Outcome::NotSent => {
-                    unsent_backoff.next(client).await;
+                    unsent_backoff.wait(client, &error).await;
                 }
                 (ErrorKind::ConnectionLoss, _) => {
                     if was_created(path, coordinator).await? {
@@ -227,7 +226,7 @@ impl Coordinator {
                     connection_losses += 1;
                     // Do not retry if the lost request may be executed late: nothing would keep it
                     // from proposing the transaction a second time.
-                    if connection_losses == CONNECTION_LOSSES_MAX || coordinator.may_be_late() {
+                    if connection_losses == LOST_REPLIES_MAX || coordinator.may_be_late() {
                         return Err(RecipeError::client(path, error));
                     }
                 }

@@ -7,7 +7,7 @@ use znode::__private::{ClientInternals, OrphanNode, SendMark, find_own};
 use znode::{Client, Error, ErrorKind, Op, Version};
 
 use crate::node::sweep_refused;
-use crate::support::retry::RetryBackoff;
+use crate::support::retry::ConflictBackoff;
 
 /// The prefix of a coordinator's node name. A GUID follows.
 pub(super) const COORDINATOR_PREFIX: &str = "coordinator";
@@ -157,7 +157,7 @@ impl Drop for CoordinatorNode {
 /// deletes the transaction.
 pub(super) async fn delete_child(client: &Client, path: &str) -> Result<(), Error> {
     let (parent, name) = znode::path::split(path).unwrap_or(("/", path));
-    let mut backoff = RetryBackoff::new();
+    let mut backoff = ConflictBackoff::new();
     loop {
         let children = match client.retry_idempotent(|| client.get_children(parent)).await {
             Ok(children) => children,

@@ -5,23 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{join_all, join3};
-use znode::__private::ClientInternals;
-use znode::{Client, Error, ErrorKind, Op, OpResult, Outcome, RetryPolicy, Stat, Version};
+use znode::__private::{ClientInternals, LOST_REPLIES_MAX, RetryBackoff};
+use znode::{Client, Error, ErrorKind, Op, OpResult, Outcome, Stat, Version};
 
 use super::decision::{Decision, TransactionRole, Vote};
 use super::record::{Header, Record, decode_vote, encode_vote};
 use super::rules::{Intent, Plan, Step, StoredVote, View, next_step};
 use crate::error::RecipeError;
 use crate::support::debug::debug_fields;
-use crate::support::retry::RetryBackoff;
-
-/// How often the connection may be lost during one write before the caller gets an error. The write
-/// itself may be the reason: a server closes the connection if the data exceeds the server's limit.
-pub(super) const CONNECTION_LOSSES_MAX: usize = 10;
-/// The shortest backoff before a write is retried because the client has too many pending requests.
-const BACKOFF_MIN: Duration = Duration::from_millis(100);
-/// The longest backoff before a write is retried because the client has too many pending requests.
-const BACKOFF_MAX: Duration = Duration::from_secs(4);
+use crate::support::retry::ConflictBackoff;
 
 /// The data and the stat of a node, or `None` if the node does not exist.
 pub(super) type NodeData = Option<(Vec<u8>, Stat)>;
@@ -169,7 +161,7 @@ impl ParticipantIo {
         let mut needs_sync = intent == Intent::ForceDecision;
         // Counts only the writes that were sent, and so may have been executed.
         let mut lost_replies = 0;
-        let mut backoff = RetryBackoff::new();
+        let mut backoff = ConflictBackoff::new();
 
         loop {
             let view = match self.read_view(needs_sync).await {
@@ -198,7 +190,7 @@ impl ParticipantIo {
                 }
                 Err(error)
                     if error.kind() == ErrorKind::ConnectionLoss
-                        && lost_replies < CONNECTION_LOSSES_MAX =>
+                        && lost_replies < LOST_REPLIES_MAX =>
                 {
                     if error.outcome() == Outcome::Unknown {
                         lost_replies += 1;
@@ -357,10 +349,15 @@ pub(super) async fn sync(client: &Client, path: &str) -> Result<(), Error> {
 /// # Errors
 /// As [`Client::multi`], except `Overloaded`.
 pub(super) async fn send_multi(client: &Client, ops: &[Op]) -> Result<Vec<OpResult>, Error> {
-    // The backoff has jitter. With fixed delays, other tasks that send requests at the same rate
-    // could take the free space each time.
-    let policy = RetryPolicy::exponential(BACKOFF_MIN, BACKOFF_MAX);
-    policy.run_if(client, is_overloaded, || client.multi(ops.iter().cloned())).await
+    let mut backoff = RetryBackoff::new(0);
+    loop {
+        match client.multi(ops.iter().cloned()).await {
+            Err(error) if error.kind() == ErrorKind::Overloaded => {
+                backoff.wait(client, &error).await;
+            }
+            result => return result,
+        }
+    }
 }
 
 /// Decodes the data of a transaction's node.
@@ -408,8 +405,4 @@ fn none_if_missing(read: Result<(impl AsRef<[u8]>, Stat), Error>) -> Result<Node
 /// it was read.
 fn is_conflict(error: &Error) -> bool {
     error.op_index().is_some() && matches!(error.kind(), ErrorKind::BadVersion | ErrorKind::NoNode)
-}
-
-fn is_overloaded(error: &Error) -> bool {
-    error.kind() == ErrorKind::Overloaded
 }

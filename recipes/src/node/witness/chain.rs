@@ -14,13 +14,12 @@ mod tests;
 use std::collections::VecDeque;
 use std::mem;
 
-use znode::__private::Proved;
+use znode::__private::{LOST_REPLIES_MAX, Proved};
 use znode::{Error, OpResult, Outcome};
 
 use super::verdict::{Cause, Failure, Verdict, classify};
 use super::{Committed, WitnessId};
 use crate::error::RecipeError;
-use crate::support::retry::ATTEMPTS_MAX;
 
 /// The maximum number of transactions in one round. Between two rounds, no transaction is in
 /// flight, and another handle can get the slot. Apache's servers accept 1,000 requests at a time.
@@ -378,7 +377,7 @@ impl<T: Call> Chain<T> {
     ) -> Option<Result<Committed, RecipeError>> {
         let Failure { cause, error, .. } = failure;
         let policy = entry.call.resend_policy();
-        let has_attempts_left = entry.losses < ATTEMPTS_MAX;
+        let has_attempts_left = entry.losses < LOST_REPLIES_MAX;
 
         match verdict {
             Verdict::Executed => Some(Ok(Committed::ReplyLost)),

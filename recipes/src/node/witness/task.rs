@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use tracing::{Instrument, Span};
-use znode::__private::{ClientInternals, MakeParent};
+use znode::__private::{ClientInternals, MakeParent, RetryBackoff};
 use znode::OpResult;
 
 use super::Shared;
@@ -13,7 +13,10 @@ use super::chain::{Need, WitnessEnd};
 use super::sender::InFlight;
 use super::slots::Slot;
 use super::verdict::Failure;
-use crate::support::retry::RetryBackoff;
+
+/// The number of failed rounds without a delay, unless the cause is an overload. The first use of a
+/// handle can fail for each missing parent.
+const IMMEDIATE_RETRIES: u32 = 3;
 
 struct Task {
     shared: Arc<Shared>,
@@ -25,7 +28,8 @@ struct Task {
 pub(super) fn run(shared: Arc<Shared>) -> impl Future<Output = ()> + Send {
     // Created outside of the future, so that its `Drop` fails the transactions even if the task has
     // never run.
-    let mut task = Task { shared, backoff: RetryBackoff::new(), is_finished: false };
+    let mut task =
+        Task { shared, backoff: RetryBackoff::new(IMMEDIATE_RETRIES), is_finished: false };
     async move {
         while !task.is_finished {
             let slot = Slot::acquire(&task.shared.client).await;
@@ -106,6 +110,8 @@ impl Task {
         let shared = &*self.shared;
         // The requests for a proof or for parents go into the span of the first failed transaction.
         let mut first_failed: Option<Span> = None;
+        // The later transactions of the round fail only because the first one has.
+        let mut first_error = None;
 
         loop {
             // One step, so that no caller sends a transaction between the check and the close.
@@ -119,6 +125,9 @@ impl Task {
 
             if let Some(oldest) = oldest {
                 let reply = await_reply(oldest, &mut first_failed).await;
+                if let Err(failure) = &reply {
+                    first_error.get_or_insert_with(|| failure.error.clone());
+                }
                 shared.step(|sender| sender.chain.handle_reply(reply));
                 continue;
             }
@@ -135,12 +144,12 @@ impl Task {
                     };
                     shared.step(|sender| sender.chain.handle_parents(&created));
                 }
-                Need::NextRound { needs_backoff: true } => {
-                    self.backoff.next(&shared.client).await;
+                Need::NextRound { needs_backoff: true } if let Some(error) = &first_error => {
+                    self.backoff.wait(&shared.client, error).await;
                     return;
                 }
-                Need::NextRound { needs_backoff: false } | Need::Reply => {
-                    self.backoff = RetryBackoff::new();
+                Need::NextRound { .. } | Need::Reply => {
+                    self.backoff = RetryBackoff::new(IMMEDIATE_RETRIES);
                     return;
                 }
             }

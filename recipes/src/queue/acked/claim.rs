@@ -9,7 +9,9 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use tokio::time::Instant;
-use znode::__private::{CleanupOp, ClientInternals, ensure_parent, with_advice};
+use znode::__private::{
+    CleanupOp, ClientInternals, ensure_parent, is_transient_for_write, with_advice,
+};
 use znode::{Client, CreateMode, Error, ErrorKind, Op, Outcome, Parents, Stat, Version};
 
 use super::delivery::Delivery;
@@ -21,7 +23,7 @@ use crate::queue::format::paths::QueuePaths;
 use crate::queue::format::payload;
 use crate::queue::search::backlog::{Candidate, Delay};
 use crate::queue::search::consumer::Consumer;
-use crate::support::retry::{is_retryable, is_unreadable};
+use crate::support::retry::is_unreadable;
 
 /// How often a client tries to claim an item if the parent node of the claims is missing each time.
 /// After that, the call fails.
@@ -201,7 +203,7 @@ impl SessionQueue {
 
         // The read that followed the claim had no retries.
         let read = match read {
-            Err(error) if is_retryable(&error) => {
+            Err(error) if is_transient_for_write(&error) => {
                 client.retry_idempotent(|| client.get_data(&path)).await
             }
             read => read,

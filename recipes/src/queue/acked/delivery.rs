@@ -12,7 +12,9 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use znode::__private::{ClientInternals, SendMark, find_own};
+use znode::__private::{
+    ClientInternals, LOST_REPLIES_MAX, RetryBackoff, SendMark, find_own, is_transient_for_write,
+};
 use znode::{Client, CreateMode, Error, ErrorKind, Op, OpResult, Outcome, Stat, Version};
 
 use super::claim;
@@ -27,7 +29,6 @@ use crate::queue::format::paths::QueuePaths;
 use crate::queue::search::consumer::Consumer;
 use crate::queue::search::delays;
 use crate::support::recipe_span::RecipeSpan;
-use crate::support::retry::{ATTEMPTS_MAX, RetryBackoff, is_retryable};
 use crate::support::telemetry::{DeliveryOutcome, DeliveryReport};
 use crate::support::uninterrupted::Uninterrupted;
 
@@ -285,7 +286,7 @@ impl Delivery {
         let ops: Vec<Op> = self.deletions().into_iter().chain(operations.iter().cloned()).collect();
 
         let mut attempt = 1;
-        let mut backoff = RetryBackoff::new();
+        let mut backoff = RetryBackoff::new(1);
         // The error of the newest attempt that a server may still execute.
         let mut late_attempt = None;
         let error = loop {
@@ -302,10 +303,10 @@ impl Delivery {
                 Err(error) => error,
             };
 
-            if is_retryable(&error) && error.outcome() != Outcome::Unknown {
+            if is_transient_for_write(&error) && error.outcome() != Outcome::Unknown {
                 // The item was not removed, and this worker still has the claim to it. An error
                 // would return the item to the queue, although it is processed.
-                backoff.after(&self.paths.client, &error).await;
+                backoff.wait(&self.paths.client, &error).await;
                 continue;
             }
 
@@ -322,7 +323,7 @@ impl Delivery {
                     self.claim.forget();
                     return Ok(Vec::new());
                 }
-                Ok(false) if attempt == ATTEMPTS_MAX => break self.failed(error),
+                Ok(false) if attempt == LOST_REPLIES_MAX => break self.failed(error),
                 Ok(false) => {}
                 Err(read_error) => break self.failed(read_error).but_unknown(),
             }

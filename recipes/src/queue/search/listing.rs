@@ -11,7 +11,7 @@ use znode::{Client, Error, ErrorKind, OneshotWatcher, Stat, Zxid};
 use super::backlog::{Input, Listing, Puts, Versions};
 use crate::queue::format::names::delayed_item;
 use crate::queue::format::paths::QueuePaths;
-use crate::support::retry::RetryBackoff;
+use crate::support::retry::ConflictBackoff;
 
 /// The watches on the lists of a queue. Dropping a watch that has not fired costs a request.
 #[derive(Debug, Default)]
@@ -134,7 +134,7 @@ async fn list_claims(paths: &QueuePaths, watch: bool) -> Result<Children, Error>
 
 /// Lists the children of a node. If the node does not exist, the watch is on its creation.
 async fn list_children(client: &Client, path: &str, watch: bool) -> Result<Children, Error> {
-    let mut backoff = RetryBackoff::new();
+    let mut backoff = ConflictBackoff::new();
     loop {
         let listed = if watch {
             let listed = client.retry_idempotent(|| client.get_children_watched(path)).await;

@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt, join};
-use znode::__private::{ensure_parent, with_advice, with_known_hashes};
+use znode::__private::{ensure_parent, is_transient_for_write, with_advice, with_known_hashes};
 use znode::{Client, Error, ErrorKind, Parents};
 
 use super::removal::{Removal, failed_with};
@@ -20,7 +20,7 @@ use crate::queue::search::consumer::Consumer;
 use crate::queue::take::Source;
 use crate::queue::take::pending_takes::{Claiming, PendingTakes, Taken};
 use crate::support::per_session::SessionState;
-use crate::support::retry::{RetryBackoff, is_retryable, is_unreadable};
+use crate::support::retry::{ConflictBackoff, is_unreadable};
 use crate::support::telemetry::{DeliveryOutcome, DeliveryReport};
 
 /// The suffix that is appended to the path of a queue for its witness nodes, which show whether a
@@ -151,7 +151,7 @@ impl SessionSimpleQueue {
     async fn remove(&self, item: &Candidate) -> Result<Option<Vec<u8>>, RecipeError> {
         let client = &self.paths.client;
         let path = self.paths.item(&item.position.name);
-        let mut backoff = RetryBackoff::new();
+        let mut backoff = ConflictBackoff::new();
         loop {
             // A cancelled call needs the ACL to put the item back.
             let (read, acl) = join(
@@ -291,7 +291,7 @@ fn removed_data(
 ) -> Result<Vec<u8>, RecipeError> {
     match read_at_removal {
         Ok((data, _)) => Ok(data.into()),
-        Err(error) if is_retryable(&error) => Ok(earlier_data.into()),
+        Err(error) if is_transient_for_write(&error) => Ok(earlier_data.into()),
         Err(error) => {
             let error = with_advice(error, "an item was removed, but its data is not known");
             Err(RecipeError::client(path, error).but_unknown())

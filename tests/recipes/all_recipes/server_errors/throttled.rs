@@ -3,11 +3,13 @@
 
 use std::time::Duration;
 
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use znode::ConnectOptions;
+use znode::proto::OpCode;
+use znode_recipes::Queue;
 use znode_testing::TestingServer;
 use znode_tests::catalogue::{USES, stride};
-use znode_tests::support::Wire;
+use znode_tests::support::{Wire, connect_wired};
 
 /// The uses with plain writes, whose refusal is the caller's to handle.
 const PLAIN: [&str; 2] = ["guarded_writes", "client_methods"];
@@ -34,4 +36,34 @@ async fn recipes_work_whichever_request_is_throttled() {
         }
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+/// The shortest backoff of the client after three refusals of an overloaded server.
+const THREE_BACKOFFS: Duration = Duration::from_millis(200);
+
+#[tokio::test(start_paused = true)]
+async fn ack_backs_off_while_the_server_is_overloaded() {
+    let server = TestingServer::start().await.unwrap();
+    let (client, wire) = connect_wired(&server).await;
+    let queue = Queue::new(&client, "/queue");
+    queue.put("item").await.unwrap();
+    let delivery = queue.take().await.unwrap();
+
+    wire.throttle_next(OpCode::Multi, 3);
+    let start = Instant::now();
+    delivery.ack().await.unwrap();
+    assert!(start.elapsed() >= THREE_BACKOFFS, "{:?}", start.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn put_backs_off_while_the_server_is_overloaded() {
+    let server = TestingServer::start().await.unwrap();
+    let (client, wire) = connect_wired(&server).await;
+    let queue = Queue::new(&client, "/queue");
+    queue.put("first").await.unwrap();
+
+    wire.throttle_next(OpCode::Multi, 3);
+    let start = Instant::now();
+    queue.put("second").await.unwrap();
+    assert!(start.elapsed() >= THREE_BACKOFFS, "{:?}", start.elapsed());
 }
