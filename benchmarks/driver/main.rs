@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use futures::TryStreamExt as _;
 use futures::future::try_join_all;
+use znode::__private::ClientInternals;
 use znode::{Client, ConnectOptions};
 use znode_recipes::{
     Cache, Counter, Guard, LeaderLatch, LockOptions, Mutex, Semaphore, SimpleQueue,

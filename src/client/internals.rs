@@ -7,6 +7,7 @@ use tokio::sync::futures::Notified;
 use tokio::time::Instant;
 
 use crate::client::Client;
+use crate::framework::guid::uuid;
 use crate::io::cleanups::Undoing;
 use crate::io::holders::Holder;
 use crate::io::last_step::SessionHold;
@@ -39,6 +40,12 @@ pub trait ClientInternals {
     /// Records that a background task will create nodes with the default ACL, so that a later
     /// `add_auth` does not stop it.
     fn retain_default_acl(&self);
+
+    /// Returns a random number. It is no secret, because it follows from the client's seed.
+    fn random(&self) -> u64;
+
+    /// Returns a version 4 UUID of such numbers, for unique names like those of Curator.
+    fn guid(&self) -> String;
 
     /// Returns the maximum number of bytes of a request.
     fn request_len_max(&self) -> usize;
@@ -126,6 +133,14 @@ impl ClientInternals for Client {
 
     fn acl_of_new_nodes(&self) -> &[Acl] {
         self.default_acl.or_open()
+    }
+
+    fn random(&self) -> u64 {
+        self.shared().random()
+    }
+
+    fn guid(&self) -> String {
+        uuid(self.random(), self.random())
     }
 
     fn request_len_max(&self) -> usize {

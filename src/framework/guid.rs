@@ -1,48 +1,16 @@
 //! Unique names: version 4 UUIDs that are generated from the client's own seed.
 
 use crate::client::Client;
+use crate::client::internals::ClientInternals;
 
-impl Client {
-    /// Returns a version 4 UUID, in lower case with dashes, for unique names like those of Curator.
-    /// Do not use this UUID as a secret, because it can be computed from the client's seed; see
-    /// [`ConnectOptions::seed`](crate::ConnectOptions::seed).
-    ///
-    /// ```no_run
-    /// # fn example(client: znode::Client) {
-    /// assert_ne!(client.guid(), client.guid());
-    /// assert_ne!(client.random(), client.random());
-    /// # }
-    /// ```
-    #[doc(alias = "uuid")]
-    pub fn guid(&self) -> String {
-        uuid(self.random(), self.random())
-    }
-
-    /// Returns a random number, for unique names. Do not use this number as a secret, because it
-    /// can be computed from the client's seed; see
-    /// [`ConnectOptions::seed`](crate::ConnectOptions::seed).
-    ///
-    /// ```no_run
-    /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
-    /// let worker = format!("/workers/{:016x}", client.random());
-    /// client.create(&worker, "", znode::CreateMode::Ephemeral).await?;
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub fn random(&self) -> u64 {
-        self.shared().random()
-    }
-}
-
-/// Returns a new prefix for the name of a protected node: `_c_<uuid>-`. The name that the caller
-/// has chosen comes after it.
-pub(super) fn protected_prefix(client: &Client) -> String {
-    format!("_c_{}-", client.guid())
+/// Returns a unique name in Curator's form: `_c_<uuid>-<name>`.
+pub(super) fn protected_name(client: &Client, name: &str) -> String {
+    format!("_c_{}-{name}", client.guid())
 }
 
 /// Returns the version 4 UUID that consists of 122 of these 128 random bits, in lower case with
 /// dashes.
-fn uuid(high: u64, low: u64) -> String {
+pub(crate) fn uuid(high: u64, low: u64) -> String {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
 
     // Six bits are fixed: four for the version, and two for the variant.

@@ -10,8 +10,6 @@
 use std::sync::atomic::Ordering::Acquire;
 
 use crate::client::Client;
-use crate::session::LATE_MAX;
-use crate::types::moment::Moment;
 
 /// The moment before a write is sent.
 #[derive(Debug, Clone, Copy, Default)]
@@ -24,12 +22,6 @@ impl SendMark {
     /// Marks the current moment. Call this before the write is queued.
     pub fn new(client: &Client) -> Self {
         Self { silent_at: client.shared().silent_at.load(Acquire) }
-    }
-
-    /// Returns a mark for all writes that can still be late.
-    pub(super) fn for_recent_writes(client: &Client) -> Self {
-        let oldest_send = Moment::START + client.shared().age().saturating_sub(LATE_MAX);
-        Self { silent_at: oldest_send.as_nanos() }
     }
 
     /// Returns whether a write that was sent after this mark, and has lost its reply, may be

@@ -61,7 +61,7 @@ mod protected;
 
 pub(crate) mod containers;
 
-mod guid;
+pub(crate) mod guid;
 
 pub(crate) mod after_sync;
 pub(crate) mod anchors;

@@ -4,7 +4,7 @@
 use std::mem;
 
 use super::after_sync::{list_sequential, read_after_sync};
-use super::guid;
+use super::guid::protected_name;
 use super::late::SendMark;
 use super::resends::Resends;
 use super::sweeper::OrphanNode;
@@ -18,7 +18,7 @@ use crate::proto::{Stat, Zxid};
 use crate::types::create_mode::CreateMode;
 use crate::types::path;
 
-/// # Helpers for recipes
+/// # Protected nodes
 impl Client {
     /// Creates a node with a GUID in front of its name, `<parent>/_c_<uuid>-<name>`, so that the
     /// client can find the node if the reply is lost. (Curator: `withProtection()`, with the same
@@ -74,7 +74,7 @@ impl Client {
         let mut resends = Resends::new();
 
         loop {
-            let prefix = format!("{parent}/{}", self.protected_name(name));
+            let prefix = format!("{parent}/{}", protected_name(self, name));
             let node = ProtectedNode::new(self, prefix, mode, self.last_zxid());
             let state = State::Creating(self.create(&node.prefix, data.as_ref(), mode));
             let pending = PendingCreate { node, state };
@@ -84,73 +84,6 @@ impl Client {
                 Err(error) => resends.pause(self, error).await?,
             }
         }
-    }
-
-    /// Looks for a node when the reply to its `create` was lost, and returns the node if the
-    /// `create` was executed. `path` and `mode` are the arguments of that `create`. The name in
-    /// `path` must come from [`protected_name`](Self::protected_name), so that only this session
-    /// knows it. `seen` is the value that [`last_zxid`](Self::last_zxid) returned before the
-    /// `create` was sent.
-    ///
-    /// This method is for recipes that queue other requests together with the `create`.
-    /// Applications that call [`create_protected`](Self::create_protected) do not need it, because
-    /// that method searches by itself.
-    ///
-    /// This method returns an ephemeral node only if the node belongs to this session, and a
-    /// persistent node only if the node is newer than `seen`. If there is no such node, it returns
-    /// `None`. In this case, either the `create` was not executed, or another client has already
-    /// deleted the node. If the `create` can still take effect, because the client has left a
-    /// silent server in the last five minutes, the method returns an error instead.
-    ///
-    /// ```no_run
-    /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
-    /// use znode::{CreateMode, Op, Outcome, Version};
-    ///
-    /// let path = format!("/workers/{}", client.protected_name("worker"));
-    /// let (mode, seen) = (CreateMode::Ephemeral, client.last_zxid());
-    /// let ops = [Op::check("/ready", Version::ANY), Op::create(&path, "", mode)];
-    /// match client.multi(ops).await {
-    ///     Err(error) if error.outcome() == Outcome::Unknown => {
-    ///         println!("exists: {}", client.find_protected(&path, mode, seen).await?.is_some());
-    ///     }
-    ///     answered => drop(answered?),
-    /// }
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    /// A server's refusal, or the end of the session. `ConnectionLoss` with the outcome `Unknown`
-    /// if the node is missing, but a [late request](crate::manual::sessions#late-requests) may
-    /// create it.
-    ///
-    /// # Cancel safety
-    /// Cancel safe: it only reads.
-    pub async fn find_protected(
-        &self,
-        path: &str,
-        mode: CreateMode,
-        seen: Zxid,
-    ) -> Result<Option<Created>, Error> {
-        let found = ProtectedNode::new(self, path.to_owned(), mode, seen).find().await?;
-        if found.is_none() && SendMark::for_recent_writes(self).may_be_late(self) {
-            let lost = Error::new(ErrorKind::ConnectionLoss, "create", Outcome::Unknown);
-            return Err(lost.with_path(Some(path)));
-        }
-        Ok(found)
-    }
-
-    /// Returns a unique name in Curator's form: `_c_<uuid>-<name>`. Do not use this name as a
-    /// secret, because it can be computed from the client's seed; see [`random`](Self::random).
-    ///
-    /// ```no_run
-    /// # fn example(client: znode::Client) {
-    /// assert!(client.protected_name("lock-").starts_with("_c_"));
-    /// assert_ne!(client.protected_name("lock-"), client.protected_name("lock-"));
-    /// # }
-    /// ```
-    pub fn protected_name(&self, name: &str) -> String {
-        format!("{}{name}", guid::protected_prefix(self))
     }
 }
 
@@ -202,8 +135,12 @@ impl PendingCreate {
             return Ok(result);
         }
 
-        let found = self.node.find_or_sweep().await;
-        let found = found.map_err(|error| error.unproven("create", &self.node.prefix))?;
+        let search = self.node.find().await;
+        // After a failure, `drop` searches again, without the caller's deadline.
+        if search.is_ok() {
+            self.node.sweep_if_unseen(&search);
+        }
+        let found = search.map_err(|error| error.unproven("create", &self.node.prefix))?;
         self.state = State::Absent;
         match found {
             Some(created) => Ok(Ok(created)),
@@ -230,20 +167,18 @@ impl ProtectedNode {
         Self { client: client.clone(), seen, prefix, mode, mark: SendMark::new(client) }
     }
 
-    /// Finds the node as [`find`](Self::find) does. If it is missing but may be created late,
-    /// leaves it to the sweeper.
-    async fn find_or_sweep(&self) -> Result<Option<Created>, Error> {
-        let found = self.find().await?;
-        if found.is_none() && self.mark.may_be_late(&self.client) {
-            self.sweep(OrphanNode::late);
+    /// Leaves the node to the sweeper if `search` has not shown it, but it may exist now or later.
+    fn sweep_if_unseen(&self, search: &Result<Option<Created>, Error>) {
+        if !matches!(search, Ok(Some(_)))
+            && let Some(orphan) =
+                OrphanNode::after_search(&self.client, &self.prefix, self.mark, search)
+        {
+            self.sweep(orphan);
         }
-        Ok(found)
     }
 
-    /// Hands the node to the sweeper. `new_orphan` says why: its create may be late, or its
-    /// deletion was refused.
-    fn sweep(&self, new_orphan: fn(&Client, &str) -> OrphanNode) {
-        let mut orphan = new_orphan(&self.client, &self.prefix);
+    /// Tells the sweeper how to recognize the node, and hands it over.
+    fn sweep(&self, mut orphan: OrphanNode) {
         if self.mode.is_sequential() {
             orphan = orphan.sequential();
         }
@@ -293,21 +228,18 @@ impl ProtectedNode {
             State::Absent => return,
             State::Creating(reply) => match reply.await {
                 Ok(created) => Ok(Some(created)),
-                Err(error) if error.outcome() == Outcome::Unknown => self.find_or_sweep().await,
+                Err(error) if error.outcome() == Outcome::Unknown => self.find().await,
                 Err(_) => return,
             },
-            State::Unknown => self.find_or_sweep().await,
+            State::Unknown => self.find().await,
         };
 
-        let deleted = match found {
-            Ok(Some(Created { path, .. })) => self.client.delete_guaranteed(&path).await,
-            Ok(None) => Ok(()),
-            Err(error) => Err(error),
-        };
-
-        // The search or the deletion was refused, so the node may remain. The sweeper retries.
-        if deleted.is_err_and(|error| error.kind() != ErrorKind::NoNode) {
-            self.sweep(OrphanNode::refused);
+        self.sweep_if_unseen(&found);
+        if let Ok(Some(Created { path, .. })) = found
+            && let Err(error) = self.client.delete_guaranteed(&path).await
+            && error.kind() != ErrorKind::NoNode
+        {
+            self.sweep(OrphanNode::refused(&self.client, &self.prefix));
         }
     }
 }

@@ -5,6 +5,7 @@
 //! copied items. The only way to advance the counter is to create and delete children.
 
 use crate::client::Client;
+use crate::client::internals::ClientInternals;
 use crate::error::Error;
 use crate::ops::{Op, op_len};
 use crate::proto::{Stat, Version};

@@ -3,7 +3,7 @@
 
 use znode::__private::proto::replies::{DataReply, PathReply};
 use znode::__private::proto::{ErrorCode, OpCode};
-use znode::__private::read_after_sync;
+use znode::__private::{ClientInternals, read_after_sync};
 use znode::{
     Client, ConnectOptions, CreateMode, ErrorKind, Op, Outcome, SessionId, Stat, Version, path,
 };
@@ -64,7 +64,7 @@ async fn create_protected_does_not_return_a_node_of_another_session() {
         let (wire, theirs) = (Wire::tcp(), Wire::tcp());
         let client = fixture.connect_with(twin(&wire)).await;
         let other = fixture.connect_with(twin(&theirs)).await;
-        let name = other.protected_name("a");
+        let name = format!("_c_{}-a", other.guid());
         let foreign = soon(other.create(&format!("/{name}"), "", mode)).await.unwrap();
         wire.cut_before_arrival(OpCode::Create2);
         match soon(client.create_protected("/a", "", mode)).await {

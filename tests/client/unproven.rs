@@ -71,17 +71,6 @@ async fn write_that_was_overwritten_is_not_reported_as_rejected() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn find_protected_ignores_a_persistent_node_from_before_the_request() {
-    let server = TestingServer::start().await.unwrap();
-    let client = server.connect().await.unwrap();
-    let created = client.create_protected("/a", "", CreateMode::Persistent).await.unwrap();
-
-    let find = |seen| client.find_protected(&created.path, CreateMode::Persistent, seen);
-    assert!(find(Zxid(created.stat.czxid.0 - 1)).await.unwrap().is_some());
-    assert!(find(created.stat.czxid).await.unwrap().is_none());
-}
-
-#[tokio::test(start_paused = true)]
 async fn delete_all_has_an_unknown_outcome_if_its_session_ends_after_a_lost_reply() {
     let server = TestingServer::start().await.unwrap();
     let (client, wire) = connect_wired(&server).await;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::TryStreamExt;
 use futures::future::try_join_all;
 use tokio::time::sleep;
+use znode::__private::ClientInternals;
 use znode::{Client, Parents, Version};
 use znode_recipes::{
     AtomicValue, Barrier, Cache, CachedCounter, ColdStandby, Configuration, CountdownLatch,

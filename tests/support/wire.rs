@@ -90,8 +90,10 @@ struct Control {
     throttled: Range<usize>,
     /// The operations that the server seems to throttle, each for one request.
     throttled_ops: Vec<OpCode>,
-    /// The throttled requests whose replies have not passed yet.
-    discarded: Vec<Xid>,
+    /// The operations that the server seems to deny.
+    denied_ops: Vec<OpCode>,
+    /// The throttled or denied requests whose replies have not passed yet, with their errors.
+    discarded: Vec<(Xid, ErrorCode)>,
 }
 
 /// What was counted on all connections.
@@ -249,6 +251,11 @@ impl Wire {
     /// Makes the server seem to throttle the next `count` requests of this operation.
     pub fn throttle_next(&self, op: OpCode, count: usize) {
         self.update(|control| control.throttled_ops = vec![op; count]);
+    }
+
+    /// Makes the server seem to refuse these operations with `NoAuth`, and no others.
+    pub fn deny(&self, ops: &[OpCode]) {
+        self.update(|control| control.denied_ops = ops.to_vec());
     }
 
     /// Makes the server seem older: it replies to this operation as to one that it does not know.
@@ -442,7 +449,7 @@ impl Wire {
             if self.control.borrow().wrong_results.is_some() && header.op == OpCode::Multi.code() {
                 self.update(|control| control.altered.push(header.xid));
             }
-            self.discard_if_throttled(header.xid, header.op, &mut frame);
+            self.discard_if_refused(header.xid, header.op, &mut frame);
             if write_frame(&mut to, &frame).await.is_err() {
                 // The server has closed the connection, but its last replies are possibly still in
                 // flight.
@@ -496,13 +503,17 @@ impl Wire {
         }
     }
 
-    /// Replaces a throttled request by a read, whose reply keeps its place among the others.
-    fn discard_if_throttled(&self, xid: Xid, op: i32, frame: &mut Vec<u8>) {
+    /// Replaces a throttled or denied request by a read, whose reply keeps its place among the others.
+    fn discard_if_refused(&self, xid: Xid, op: i32, frame: &mut Vec<u8>) {
         let is_next = self.control.send_if_modified(|control| {
             control.throttled_ops.pop_if(|throttled| throttled.code() == op).is_some()
         });
-        if is_next || (xid.0 > 0 && self.control.borrow().throttled.contains(&self.requests())) {
-            self.control.send_modify(|control| control.discarded.push(xid));
+        let is_throttled =
+            is_next || (xid.0 > 0 && self.control.borrow().throttled.contains(&self.requests()));
+        let is_denied = self.control.borrow().denied_ops.iter().any(|denied| denied.code() == op);
+        if is_throttled || is_denied {
+            let error = if is_throttled { ErrorCode::ThrottledOp } else { ErrorCode::NoAuth };
+            self.control.send_modify(|control| control.discarded.push((xid, error)));
             frame.clear();
             frame.put(&RequestHeader { xid, op: OpCode::Exists.code() });
             frame.put(&ReadRequest { path: "/".into(), watch: false });
@@ -511,10 +522,11 @@ impl Wire {
 
     fn refuse_if_discarded(&self, frame: &mut Vec<u8>) {
         let Ok(header) = Decoder::new(frame).read::<ReplyHeader>() else { return };
-        if self.control.borrow().discarded.contains(&header.xid) {
-            self.control.send_modify(|control| control.discarded.retain(|xid| *xid != header.xid));
+        let refusal = self.control.borrow().discarded.iter().find(|it| it.0 == header.xid).copied();
+        if let Some((xid, error)) = refusal {
+            self.control.send_modify(|control| control.discarded.retain(|it| it.0 != xid));
             frame.clear();
-            frame.put(&ReplyHeader { error: ErrorCode::ThrottledOp, ..header });
+            frame.put(&ReplyHeader { error, ..header });
         }
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use tokio::sync::Notify;
-use znode::__private::add_listener;
+use znode::__private::{ClientInternals, add_listener};
 use znode::{PersistentWatcher, WatchUpdate};
 
 use super::changes::{CacheChange, CacheChanges, Subscriber};

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use znode::__private::{OrphanNode, Resends, SendMark, find_own};
+use znode::__private::{ClientInternals, OrphanNode, Resends, SendMark, find_own};
 use znode::{CreateMode, Error, ErrorKind, Op, OpResult, Outcome, Version, Zxid};
 
 use super::acquire::LockQueue;

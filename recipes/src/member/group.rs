@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures::stream::{BoxStream, Stream, StreamExt};
-use znode::__private::{ANCHOR, yield_at_end, yield_on_error};
+use znode::__private::{ANCHOR, ClientInternals, yield_at_end, yield_on_error};
 use znode::{Client, Parents, Path, Supervisor};
 
 use super::member_list::{Children, read_children};

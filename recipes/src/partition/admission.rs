@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::future::try_join_all;
+use znode::__private::ClientInternals;
 use znode::{Client, Error, ErrorKind, Parents};
 
 use super::assignment::Division;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures::future::{TryFutureExt, join_all, try_join};
 use znode::__private::{
-    ANCHOR, LOST_REPLIES_MAX, RetryBackoff, ensure_parent, read_after_sync, with_container_mode,
-    yield_on_error,
+    ANCHOR, ClientInternals, LOST_REPLIES_MAX, RetryBackoff, ensure_parent, read_after_sync,
+    with_container_mode, yield_on_error,
 };
 use znode::{Client, CreateMode, Error, ErrorKind, Op, Outcome, Parents, Version};
 

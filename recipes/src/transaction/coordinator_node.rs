@@ -123,21 +123,22 @@ impl Drop for CoordinatorNode {
 
         let cleanup = async move {
             // The reply to the create request may be lost, so look for the node first.
-            let result = match client.retry_idempotent_write(|| find_own(&client, &path)).await {
-                Ok(Some(_)) if is_parent_verified => delete_child(&client, &path).await,
-                // The parent may not be a transaction, so it must not be deleted.
-                Ok(Some(_)) => {
-                    client.retry_idempotent_write(|| client.delete(&path, Version::ANY)).await
+            let found = client.retry_idempotent_write(|| find_own(&client, &path)).await;
+            if !matches!(found, Ok(Some(_))) {
+                match (OrphanNode::after_search(&client, &path, created_after, &found), &found) {
+                    (Some(orphan), Err(error)) => sweep_refused(&client, orphan, error),
+                    (Some(orphan), Ok(_)) => orphan.sweep(),
+                    (None, _) => {}
                 }
-                // The node may still appear, so the sweeper has to look for it.
-                Ok(None) if created_after.may_be_late(&client) => {
-                    OrphanNode::late(&client, &path).sweep();
-                    return;
-                }
-                Ok(None) => Ok(()),
-                Err(error) => Err(error),
-            };
+                return;
+            }
 
+            let result = if is_parent_verified {
+                delete_child(&client, &path).await
+            } else {
+                // The parent may not be a transaction, so it must not be deleted.
+                client.retry_idempotent_write(|| client.delete(&path, Version::ANY)).await
+            };
             if let Err(error) = result
                 && error.kind() != ErrorKind::NoNode
             {

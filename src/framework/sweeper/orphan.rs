@@ -13,6 +13,7 @@ use super::unswept::Unswept;
 use crate::client::Client;
 use crate::client::internals::ClientInternals;
 use crate::error::{Error, ErrorKind};
+use crate::framework::late::SendMark;
 use crate::ops::Op;
 use crate::proto::{Stat, Version, Zxid};
 use crate::session::LATE_MAX;
@@ -80,7 +81,19 @@ impl OrphanNode {
         Self::new(client, path, Duration::ZERO, Duration::ZERO)
     }
 
-    /// Describes a node that a late write may create.
+    /// Decides about the node of a create with an unknown outcome, for which the owner has no handle
+    /// after its `search`. Returns `None` if the node can neither exist nor appear. A search that
+    /// has failed shows neither the node, nor whether its create [may be late](SendMark::may_be_late).
+    pub fn after_search<T, E>(
+        client: &Client,
+        path: &str,
+        sent_at: SendMark,
+        search: &Result<T, E>,
+    ) -> Option<Self> {
+        (search.is_err() || sent_at.may_be_late(client)).then(|| Self::late(client, path))
+    }
+
+    /// Describes a node that may exist, or that a late write may create.
     pub fn late(client: &Client, path: &str) -> Self {
         Self::new(client, path, Duration::ZERO, LATE_MAX)
     }

@@ -10,6 +10,7 @@ use crate::error::is_parent_missing;
 use crate::error::{Error, ErrorKind};
 use crate::framework::after_sync::find_own;
 use crate::framework::failed_deletions::log_failed_deletion;
+use crate::framework::guid::protected_name;
 use crate::framework::late::SendMark;
 use crate::framework::resends::Resends;
 use crate::framework::sweeper::OrphanNode;
@@ -33,7 +34,7 @@ pub struct Witness {
 impl Witness {
     /// Chooses the name of a witness below `parent`.
     pub fn new(client: &Client, parent: &str) -> Self {
-        let path = path::join(parent, &client.protected_name("witness"));
+        let path = path::join(parent, &protected_name(client, "witness"));
         Self { path, mark: SendMark::new(client), czxid: Zxid::ZERO }
     }
 
@@ -157,11 +158,21 @@ impl Witness {
                 log_failed_deletion(&background_client, parent, error, message);
             }
 
-            if is_unknown && self.mark.may_be_late(&background_client) {
-                OrphanNode::late(&background_client, &self.path).witness().sweep();
-            } else if deleted.is_err_and(|error| error.kind() != ErrorKind::NoNode) {
-                let orphan = OrphanNode::refused(&background_client, &self.path);
-                orphan.witness().logged().sweep();
+            // The deletion is the search for the witness.
+            let deleted = deleted.or_else(|error| match error.kind() {
+                ErrorKind::NoNode => Ok(()),
+                _ => Err(error),
+            });
+            let client = &background_client;
+            let orphan = if is_unknown {
+                OrphanNode::after_search(client, &self.path, self.mark, &deleted)
+            } else {
+                deleted.is_err().then(|| OrphanNode::refused(client, &self.path))
+            };
+            match orphan {
+                Some(orphan) if deleted.is_err() => orphan.witness().logged().sweep(),
+                Some(orphan) => orphan.witness().sweep(),
+                None => {}
             }
         }
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
+use znode::__private::ClientInternals;
 use znode::CreateMode;
 use znode_recipes::{LockErrorKind, Mutex};
 use znode_tests::support::{scaled, send_signal, spawn};

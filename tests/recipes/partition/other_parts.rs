@@ -8,6 +8,7 @@ use futures::StreamExt;
 use futures::future::{join_all, try_join_all};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
+use znode::__private::ClientInternals;
 use znode::proto::OpCode;
 use znode::{Client, ConnectOptions, CreateMode, Supervisor};
 use znode_recipes::{Division, Part, Partitioner, RecipeErrorKind, Share, ShareEvent};

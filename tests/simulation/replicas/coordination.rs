@@ -2,6 +2,7 @@
 
 use futures::{FutureExt, StreamExt};
 use tokio::time::sleep;
+use znode::__private::ClientInternals;
 use znode_recipes::RecipeErrorKind::{Conflict, Lost};
 use znode_recipes::{
     Ballot, Discovery, Division, DoubleBarrier, Group, Part, Partitioner, ServiceInstance,

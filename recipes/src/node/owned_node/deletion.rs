@@ -86,9 +86,10 @@ impl OwnedNode {
         let path = self.path.clone();
         let sent_at = self.sent_at;
         self.client.runtime().spawn_cleanup(async move {
-            let has_server = client.retry_idempotent(|| client.exists("/")).await.is_ok();
-            if has_server && sent_at.may_be_late(&client) {
-                OrphanNode::late(&client, &path).sweep();
+            // Any reply shows whether a server was silent.
+            let reply = client.retry_idempotent(|| client.exists("/")).await;
+            if let Some(orphan) = OrphanNode::after_search(&client, &path, sent_at, &reply) {
+                orphan.sweep();
             }
         });
     }
@@ -155,19 +156,18 @@ impl OwnedNode {
                 None => delete_if_ours(&client, &path, state, mark.as_deref(), cleanup).await,
             };
 
-            let mut orphan = match (state, &deleted) {
+            let orphan = match (state, &deleted) {
                 // The node may still exist, and its `czxid` identifies it.
                 (State::Created(czxid), Err(_)) => {
-                    OrphanNode::refused(&client, &path).with_czxid(czxid)
+                    Some(OrphanNode::refused(&client, &path).with_czxid(czxid))
                 }
-                // There is no node now, but a silent server may still execute the create request.
-                (State::Unknown(_), Ok(false)) if sent_at.may_be_late(&client) => {
-                    OrphanNode::late(&client, &path).with_cleanup_op(undo)
+                (State::Unknown(_), Ok(false) | Err(_)) => {
+                    OrphanNode::after_search(&client, &path, sent_at, &deleted)
+                        .map(|orphan| orphan.with_cleanup_op(undo.filter(|_| deleted.is_ok())))
                 }
-                // It is still not known whether the node was created.
-                (_, Err(_)) => OrphanNode::late(&client, &path),
-                (_, Ok(_)) => return deleted,
+                _ => None,
             };
+            let Some(mut orphan) = orphan else { return deleted };
             // Without a `czxid`, only the mark tells a claim from those of the session's other
             // handles.
             if let (State::Unknown(_), Some(mark)) = (state, &mark) {

@@ -9,8 +9,8 @@ use std::iter::successors;
 use futures::future::{OptionFuture, join, join_all};
 use znode::__private::refusals::ErrorClass;
 use znode::__private::{
-    ChildNames, OrphanNode, Resends, create_parent, ensure_parent, find_own_sequential,
-    with_container_mode,
+    ChildNames, ClientInternals, OrphanNode, Resends, create_parent, ensure_parent,
+    find_own_sequential, with_container_mode,
 };
 use znode::{Client, CreateMode, Created, Error, ErrorKind, Parents, Reply};
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
+use znode::__private::ClientInternals;
 use znode::{Acl, Client, ConnectOptions, CreateMode, ErrorKind, Outcome, Perms, State, Version};
 use znode_recipes::{Group, LeaderLatch, LeaderSelector, LockOptions, Mutex, Queue};
 use znode_testing::TestingServer;

@@ -2,6 +2,7 @@
 //! on. Nothing happens twice, no result is false, and no node stays without an owner.
 
 mod calls;
+mod refused_searches;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +11,7 @@ use futures::TryStreamExt;
 use futures::future::join_all;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 use tokio::time::{sleep, timeout};
+use znode::__private::ClientInternals;
 use znode::{
     Client, ConnectOptions, Connecting, Connector, CreateMode, HostPort, Outcome, SessionId,
     Supervisor, TcpConnector, Transport, TreeNode,

@@ -2,6 +2,7 @@
 
 use futures::{FutureExt, TryStreamExt};
 use tokio::try_join;
+use znode::__private::ClientInternals;
 use znode::Client;
 use znode_recipes::{
     Barrier, CountdownLatch, Discovery, DoubleBarrier, Group, Partitioner, PersistentNode,

@@ -2,6 +2,7 @@
 
 use futures::{FutureExt, TryStreamExt};
 use tokio::time::sleep;
+use znode::__private::ClientInternals;
 use znode::{Client, CreateMode, Op, Parents, Version};
 use znode_recipes::{
     AtomicValue, Cache, CachedCounter, Configuration, Counter, Queue, RecipeError, RecipeErrorKind,

@@ -115,15 +115,9 @@ async fn second_protected_node_is_deleted() {
 #[tokio::test(start_paused = true)]
 async fn create_that_may_be_late_has_an_unknown_outcome() {
     let (run, _cluster) = start().await;
-    let (client, mode) = (&run.client, CreateMode::Ephemeral);
-    let seen = client.last_zxid();
     run.relay.freeze_after(0);
-    let proven = client.create_proven("/a/b", "", mode).await;
-    let found = client.find_protected("/a/b", mode, seen).await;
-    assert_eq!(
-        [proven.unwrap_err().outcome(), found.unwrap_err().outcome()],
-        [Outcome::Unknown; 2]
-    );
+    let proven = run.client.create_proven("/a/b", "", CreateMode::Ephemeral).await;
+    assert_eq!(proven.unwrap_err().outcome(), Outcome::Unknown);
     assert!(run.thaw().await);
     assert_eq!(children(&run, "/a").await, ["b"]);
 }
