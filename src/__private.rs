@@ -46,6 +46,7 @@ pub use crate::ops::{
 };
 pub use crate::types::backoff::Backoff;
 pub use crate::types::container_acl::{is_marked_acl, marked_acl, unmarked_acl};
+pub use crate::types::mutex::Mutex;
 pub use crate::types::one_line::OneLine;
 pub use crate::types::path_limits::{OversizedPath, QuotedPath, check_path_limits};
 pub use crate::types::random::Random;

@@ -1,12 +1,12 @@
 //! Logs the deletions that fail in the background, where no caller gets their errors.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 use super::retry_idempotent::is_transient_for_write;
 use crate::client::Client;
 use crate::client::internals::ClientInternals;
 use crate::error::{Error, ErrorKind};
+use crate::types::mutex::Mutex;
 
 /// The number of paths for which a session remembers that it has logged an error. One more path
 /// makes it forget all, so a caller that retries must remember what it has logged.
@@ -23,7 +23,7 @@ pub(super) fn log_failed_deletion(client: &Client, path: &str, error: &Error, me
     }
 
     let logged = client.session_local::<Logged>();
-    let mut kinds = logged.0.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut kinds = logged.0.lock();
     if kinds.len() == PATHS_MAX && !kinds.contains_key(path) {
         kinds.clear();
     }

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use futures::future::maybe_done;
 
@@ -19,6 +18,7 @@ use crate::ops::Created;
 use crate::proto::ErrorCode;
 use crate::types::acl::Acl;
 use crate::types::create_mode::CreateMode;
+use crate::types::mutex::Mutex;
 use crate::types::path;
 use crate::types::path_limits::{OversizedPath, check_path_limits};
 
@@ -262,7 +262,7 @@ impl Client {
                 Err(error) if is_ancestor_missing(&error) => {
                     races.pause(self, error).await?;
                     // The missing ancestor may be one that was not looked up.
-                    self.session_local::<UnreadableNodes>().paths().clear();
+                    self.session_local::<UnreadableNodes>().0.lock().clear();
                     // A server that lags behind may have shown an ancestor that was deleted.
                     self.retry_idempotent(|| self.sync(path)).await?;
                 }
@@ -311,7 +311,7 @@ impl Client {
         for (index, &node) in nodes.iter().enumerate() {
             // An unreadable ancestor is assumed to exist. If it is missing after all, the creation
             // of its child shows that. Nothing would show it for `path` itself.
-            if node != path && unreadable.paths().contains(&*self.chroot.full(node)) {
+            if node != path && unreadable.0.lock().contains(&*self.chroot.full(node)) {
                 first_missing = index + 1;
             } else {
                 lookups.push(index);
@@ -371,12 +371,8 @@ pub async fn ensure_parent(client: &Client, path: &str, parents: Parents) -> Res
 struct UnreadableNodes(Mutex<BTreeSet<String>>);
 
 impl UnreadableNodes {
-    fn paths(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn remember(&self, path: &str) {
-        let mut paths = self.paths();
+        let mut paths = self.0.lock();
         if paths.len() < UNREADABLE_MAX {
             paths.insert(path.to_owned());
         }

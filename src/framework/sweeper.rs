@@ -10,7 +10,7 @@ mod unswept;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -24,6 +24,7 @@ use crate::client::Client;
 use crate::client::internals::ClientInternals;
 use crate::error::{Error, ErrorKind};
 use crate::types::backoff::Backoff;
+use crate::types::mutex::Mutex;
 
 /// The delay before each round. A node without an owner blocks other clients for this long.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(5));
@@ -52,7 +53,7 @@ impl OrphanNode {
         }
 
         let inbox = client.session_local::<Inbox>();
-        let mut new_nodes = inbox.lock();
+        let mut new_nodes = inbox.0.lock();
         let has_task = new_nodes.is_some();
         new_nodes.get_or_insert_default().push(self);
         drop(new_nodes);
@@ -62,12 +63,6 @@ impl OrphanNode {
             let sweeper = Sweeper { client, inbox, parents: BTreeMap::new(), is_finished: false };
             runtime.spawn(sweeper.run());
         }
-    }
-}
-
-impl Inbox {
-    fn lock(&self) -> MutexGuard<'_, Option<Vec<OrphanNode>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -107,7 +102,7 @@ impl Sweeper {
     /// Takes the new nodes. Returns `false`, and leaves later nodes to a new task, if there is
     /// nothing to do.
     fn take_inbox(&mut self) -> bool {
-        let mut inbox = self.inbox.lock();
+        let mut inbox = self.inbox.0.lock();
         if let Some(new_nodes) = inbox.as_mut() {
             for node in mem::take(new_nodes) {
                 self.parents.entry(node.parent_on_server()).or_default().push_back(node);
@@ -129,7 +124,7 @@ impl Drop for Sweeper {
     fn drop(&mut self) {
         if !self.is_finished {
             // Bound to a name, so that the nodes are dropped after the lock is released.
-            let _nodes = self.inbox.lock().take();
+            let _nodes = self.inbox.0.lock().take();
         }
     }
 }

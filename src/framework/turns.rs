@@ -8,7 +8,7 @@
 //! on if the holders are late, for example because their futures are not polled.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use crate::client::Client;
 use crate::client::internals::ClientInternals;
 use crate::io::task::Runtime;
+use crate::types::mutex::Mutex;
 
 /// The number of turns at one node. A single turn would allow only one write in two round trips,
 /// half of what overlapping calls can reach, and a slow closure would hold up all other calls.
@@ -78,7 +79,7 @@ impl Turn {
         let runtime = client.runtime().clone();
         let (caller, called) = oneshot::channel();
 
-        let mut state = lines.state();
+        let mut state = lines.0.lock();
         let ticket = state.next_ticket;
         state.next_ticket += 1;
         let line = state.by_path.entry(path.clone()).or_insert_with(|| Line::new(runtime.now()));
@@ -101,7 +102,7 @@ impl Turn {
     /// Returns from when the holders are late, or `None` if this call no longer waits.
     fn replace_late_holders(&self) -> Option<Instant> {
         let now = self.runtime.now();
-        let mut state = self.lines.state();
+        let mut state = self.lines.0.lock();
         let line = state.by_path.get_mut(&self.path)?;
 
         let mut callers = Vec::new();
@@ -121,7 +122,7 @@ impl Turn {
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        let mut state = self.lines.state();
+        let mut state = self.lines.0.lock();
         let Some(line) = state.by_path.get_mut(&self.path) else { return };
 
         let mut callers = Vec::from_iter(line.waiting.remove(&self.ticket));
@@ -134,12 +135,6 @@ impl Drop for Turn {
         }
         drop(state);
         drop(callers);
-    }
-}
-
-impl Lines {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -9,7 +9,7 @@
 
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Condvar, OnceLock, PoisonError, Weak};
 use std::task::{Context, Poll};
 use std::{fmt, mem};
 
@@ -21,6 +21,7 @@ use super::cleanups::{Cleanup, Cleanups};
 use super::last_step::WAIT_MAX;
 use super::own_thread::OwnThread;
 use super::task::boxed_task;
+use crate::types::mutex::Mutex;
 
 /// The handle of a task, which resolves to the task's result. Dropping it aborts the task.
 #[must_use = "dropping it aborts the task"]
@@ -101,7 +102,7 @@ impl<T> AbortOnDrop<T> {
         self.handle.abort();
         let Some((slot, thread)) = &self.slot else { return };
 
-        let mut state = slot.lock();
+        let mut state = slot.state.lock();
         // A task never blocks, so a poll ends soon. The timeout is for a task that is late because
         // a function of the user blocks it.
         if !thread.is_current() {
@@ -156,7 +157,7 @@ impl<T> fmt::Debug for AbortOnDrop<T> {
 impl<T> Slot<T> {
     fn poll(&self, cx: &mut Context<'_>) -> Poll<T> {
         let mut guard = PollGuard { slot: self, next_state: State::Ended };
-        let state = mem::replace(&mut *self.lock(), State::Polling);
+        let state = mem::replace(&mut *self.state.lock(), State::Polling);
         // Without a future, the task was aborted, and tokio ends it after this poll.
         let State::Idle(mut future) = state else { return Poll::Pending };
 
@@ -166,15 +167,11 @@ impl<T> Slot<T> {
         }
         polled
     }
-
-    fn lock(&self) -> MutexGuard<'_, State<T>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl<T> Drop for PollGuard<'_, T> {
     fn drop(&mut self) {
-        mem::swap(&mut *self.slot.lock(), &mut self.next_state);
+        mem::swap(&mut *self.slot.state.lock(), &mut self.next_state);
         self.slot.poll_ended.notify_all();
     }
 }

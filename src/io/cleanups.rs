@@ -1,7 +1,9 @@
 //! Counts the cleanups that run in the background after a drop, so that `detach` can wait for them.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use crate::types::mutex::Mutex;
 
 use tokio::sync::Notify;
 
@@ -53,7 +55,7 @@ impl Undoing {
 
 impl Cleanups {
     pub(super) fn begin(self: &Arc<Self>) -> Cleanup {
-        let mut numbers = self.lock();
+        let mut numbers = self.numbers.lock();
         numbers.newest += 1;
         let number = numbers.newest;
         numbers.running.insert(number);
@@ -61,7 +63,7 @@ impl Cleanups {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.lock().running.is_empty()
+        self.numbers.lock().running.is_empty()
     }
 
     /// Waits for the cleanups that run now, and for those that follow from them.
@@ -71,7 +73,7 @@ impl Cleanups {
     /// one more link of each chain.
     pub(crate) async fn until_ended(&self) {
         for _ in 0..CHAIN_LEN_MAX {
-            let newest = self.lock().newest;
+            let newest = self.numbers.lock().newest;
             self.until_ended_up_to(newest).await;
         }
     }
@@ -80,21 +82,17 @@ impl Cleanups {
         loop {
             // Created before the check, so that no end is missed.
             let oldest_ended = self.oldest_ended.notified();
-            if self.lock().running.first().is_none_or(|oldest| *oldest > number) {
+            if self.numbers.lock().running.first().is_none_or(|oldest| *oldest > number) {
                 return;
             }
             oldest_ended.await;
         }
     }
-
-    fn lock(&self) -> MutexGuard<'_, Numbers> {
-        self.numbers.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Drop for Cleanup {
     fn drop(&mut self) {
-        let mut numbers = self.cleanups.lock();
+        let mut numbers = self.cleanups.numbers.lock();
         let was_oldest = numbers.running.first() == Some(&self.number);
         numbers.running.remove(&self.number);
         drop(numbers);

@@ -7,8 +7,10 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
+
+use crate::types::mutex::Mutex;
 
 use futures::Stream;
 
@@ -100,7 +102,7 @@ impl<T> EventSender<T> {
     #[must_use = "the reader waits until it is woken"]
     pub fn push(&self, event: T) -> Option<Waker> {
         let queue = self.0.upgrade()?;
-        let mut queue = lock(&queue);
+        let mut queue = queue.lock();
         queue.push(event);
         queue.reader.take()
     }
@@ -118,7 +120,7 @@ impl<T> EventSender<T> {
     /// Changes the queue, and wakes its reader. Returns `false` if the receiver was dropped.
     fn update_and_wake(&self, update: impl FnOnce(&mut Queue<T>)) -> bool {
         let Some(queue) = self.0.upgrade() else { return false };
-        let mut queue = lock(&queue);
+        let mut queue = queue.lock();
         update(&mut queue);
         let reader = queue.reader.take();
         drop(queue);
@@ -190,7 +192,7 @@ impl<T> Stream for EventReceiver<T> {
     type Item = T;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<T>> {
-        let mut queue = lock(&self.0);
+        let mut queue = self.0.lock();
         let next = queue.next();
         if next.is_some() || queue.is_ended {
             return Poll::Ready(next);
@@ -198,10 +200,6 @@ impl<T> Stream for EventReceiver<T> {
         queue.reader = Some(cx.waker().clone());
         Poll::Pending
     }
-}
-
-fn lock<T>(queue: &Mutex<Queue<T>>) -> MutexGuard<'_, Queue<T>> {
-    queue.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl<T> fmt::Debug for EventSender<T> {
@@ -240,7 +238,7 @@ mod tests {
     fn unread(keep: Keep) -> (EventSender<Event>, EventReceiver<Event>) {
         let (sender, receiver) = event_queue(keep, Lagged);
         assert!((0..SENT).all(|number| sender.send(Numbered(number))));
-        assert_eq!(lock(&receiver.0).events.len(), EVENTS_MAX);
+        assert_eq!(receiver.0.lock().events.len(), EVENTS_MAX);
         (sender, receiver)
     }
 

@@ -9,12 +9,13 @@
 //! to the next timeout. So tests with a paused clock, and simulations, use `spawn_blocking`.
 
 use std::io;
-use std::sync::{Arc, Mutex, Once, PoisonError};
+use std::sync::{Arc, Once};
 
 use tokio::runtime::Handle;
 
 use super::clock::is_paused;
 use super::threads::Threads;
+use crate::types::mutex::Mutex;
 
 /// The threads on which files are read.
 static THREADS: Threads = Threads::new("znode-files", 256);
@@ -36,7 +37,7 @@ pub(super) async fn read_files<T: Send + 'static>(
     // A thread that is refused drops its function, so `read` stays here until the thread runs.
     let slot = Arc::new(Mutex::new(Some(read)));
     let read_once = move || {
-        let read = slot.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let read = slot.lock().take();
         read.map(|read| read())
     };
     let error = match THREADS.run(read_once.clone()).await {

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::mem;
-use std::sync::{Mutex, MutexGuard};
 
 use tokio::sync::Notify;
 
 use super::lookups::UsedAddresses;
 use crate::session::{History, Session};
+use crate::types::mutex::Mutex;
 use crate::types::secret::Secret;
 
 /// The identities of a session, and what it has learned about the servers and about its end.
@@ -41,32 +41,32 @@ impl Handover {
     /// Returns the identities that a server has accepted. Returns `None` before the session has
     /// ended, or if its task has panicked.
     pub(crate) fn accepted(&self) -> Option<Vec<(String, Secret)>> {
-        self.lock().accepted.clone()
+        self.inner.lock().accepted.clone()
     }
 
     /// Returns the identity whose refusal has ended the session.
     pub(crate) fn refused(&self) -> Option<(String, Secret)> {
-        self.lock().refused.clone()
+        self.inner.lock().refused.clone()
     }
 
     /// Returns whether a server has confirmed that the session does not exist any more. If only the
     /// client's clock has ended the session, the servers may still keep it, with its nodes.
     pub(crate) fn is_end_confirmed(&self) -> bool {
-        self.lock().is_end_confirmed
+        self.inner.lock().is_end_confirmed
     }
 
     /// Records that the application has replaced the identities of `scheme`. The session may end
     /// before it can send the new one.
     pub(crate) fn replace(&self, scheme: &str, auth: Secret) {
         let replacement = Replacement { auth, added: Vec::new() };
-        self.lock().replacements.insert(scheme.to_owned(), replacement);
+        self.inner.lock().replacements.insert(scheme.to_owned(), replacement);
         self.replaced.notify_waiters();
     }
 
     /// Records that the application has added an identity, which an earlier replacement must not
     /// remove.
     pub(crate) fn add(&self, scheme: &str, auth: Secret) {
-        if let Some(Replacement { added, .. }) = self.lock().replacements.get_mut(scheme)
+        if let Some(Replacement { added, .. }) = self.inner.lock().replacements.get_mut(scheme)
             && !added.contains(&auth)
         {
             added.push(auth);
@@ -75,21 +75,21 @@ impl Handover {
 
     /// Returns the newest replacement for each scheme since the last call.
     pub(crate) fn take_replacements(&self) -> BTreeMap<String, Replacement> {
-        mem::take(&mut self.lock().replacements)
+        mem::take(&mut self.inner.lock().replacements)
     }
 
     /// Returns what the session knew about the servers when its state last changed.
     pub(crate) fn history(&self) -> History {
-        self.lock().history.clone()
+        self.inner.lock().history.clone()
     }
 
     /// Returns the addresses that the session had tried when its state last changed.
     pub(crate) fn used_addresses(&self) -> UsedAddresses {
-        self.lock().used_addresses.clone()
+        self.inner.lock().used_addresses.clone()
     }
 
     pub(super) fn set_history(&self, history: History, used_addresses: UsedAddresses) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.history = history;
         inner.used_addresses = used_addresses;
     }
@@ -97,13 +97,9 @@ impl Handover {
     /// Records the identities of a session that has ended, and whether a server has confirmed its
     /// end.
     pub(super) fn record<R>(&self, session: &Session<R>) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.accepted = Some(session.identities());
         inner.refused = session.refused_identity();
         inner.is_end_confirmed = session.is_end_confirmed();
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().expect("nothing panics while it holds this lock")
     }
 }

@@ -7,7 +7,7 @@
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -16,6 +16,7 @@ use super::link::{Link, LinkEvent};
 use super::own_thread::Owner;
 use super::tcp::without_runtime;
 use crate::proto::SessionId;
+use crate::types::mutex::Mutex;
 
 /// How long the last step waits at most until the server has closed the session. This is many
 /// round trips, and short for a process that ends.
@@ -55,13 +56,13 @@ impl LastStep {
     pub(super) fn take_over(&self, mut leaving: Leaving) {
         // This also takes the socket out of the runtime, which cannot be used much longer.
         without_runtime(Duration::ZERO, || leaving.link.try_next());
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(leaving);
+        *self.0.lock() = Some(leaving);
     }
 }
 
 impl Drop for LastStep {
     fn drop(&mut self) {
-        let leaving = self.0.get_mut().unwrap_or_else(PoisonError::into_inner).take();
+        let leaving = self.0.get_mut().take();
         let Some(leaving) = leaving else { return };
         let session_id = leaving.session_id;
 

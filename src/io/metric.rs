@@ -7,8 +7,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::AssertUnwindSafe;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+
+use crate::types::mutex::Mutex;
 
 /// Evaluates an expression for each supported version of the `metrics` crate, which it knows by the
 /// given name. Returns a tuple of the results.
@@ -189,7 +190,7 @@ pub fn path_label(path: &str) -> Option<&'static str> {
     static PATHS: Mutex<BTreeMap<usize, BTreeSet<&'static str>>> = Mutex::new(BTreeMap::new());
 
     let recorders = current_recorders();
-    let mut by_recorder = PATHS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut by_recorder = PATHS.lock();
 
     let mut known = None;
     for recorder in &recorders {

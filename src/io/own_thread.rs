@@ -7,7 +7,7 @@
 
 use std::io;
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak, mpsc};
+use std::sync::{Arc, Condvar, PoisonError, Weak, mpsc};
 use std::thread::{self, ThreadId};
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use tokio::sync::oneshot;
 
 use super::last_step::WAIT_MAX;
 use super::shared::Shared;
+use crate::types::mutex::Mutex;
 
 /// The part of [`WAIT_MAX`] that is kept for writing the request that closes the session.
 const CLOSE_TIME: Duration = Duration::from_millis(50);
@@ -84,27 +85,23 @@ impl OwnThread {
 
     /// Waits until all sessions have ended, for at most `timeout`. Returns whether they have.
     fn wait_for_sessions(&self, timeout: Duration) -> bool {
-        let sessions = self.sessions();
+        let sessions = self.sessions.lock();
         let waited = self.session_ended.wait_timeout_while(sessions, timeout, |count| *count > 0);
         let (sessions, _) = waited.unwrap_or_else(PoisonError::into_inner);
         *sessions == 0
-    }
-
-    fn sessions(&self) -> MutexGuard<'_, usize> {
-        self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl RunningSession {
     pub(super) fn on(thread: &Arc<OwnThread>) -> Self {
-        *thread.sessions() += 1;
+        *thread.sessions.lock() += 1;
         Self(Arc::clone(thread))
     }
 }
 
 impl Drop for RunningSession {
     fn drop(&mut self) {
-        *self.0.sessions() -= 1;
+        *self.0.sessions.lock() -= 1;
         self.0.session_ended.notify_all();
     }
 }

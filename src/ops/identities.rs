@@ -2,12 +2,12 @@
 //! of each entry with the `auth` scheme, such as `Acl::creator_all`.
 
 use std::slice;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::auth::ClientInfo;
 use crate::client::Client;
 use crate::types::acl::Acl;
 use crate::types::acl_rules::has_hidden_hash;
+use crate::types::mutex::Mutex;
 use crate::types::secret::Secret;
 
 /// The bytes of an ACL entry, besides its scheme and its id: the permissions and two lengths.
@@ -43,7 +43,7 @@ struct Known {
 impl Identities {
     /// Records the credentials of `add_auth`.
     pub(super) fn add(&self, scheme: &str, auth: &[u8]) {
-        let mut known = self.known();
+        let mut known = self.0.lock();
         known.has_any = true;
         known.additions += 1;
         known.named_len = None;
@@ -57,7 +57,7 @@ impl Identities {
     /// Records that the identities of a scheme are replaced. Only the current connection keeps
     /// them.
     pub(super) fn replace(&self, scheme: &str) {
-        let mut known = self.known();
+        let mut known = self.0.lock();
         if scheme == DIGEST && !known.digests.is_empty() {
             known.digests.clear();
             known.has_unnamed = true;
@@ -66,18 +66,18 @@ impl Identities {
 
     /// Records that a connection may have identities that only the server can name.
     pub(crate) fn add_unnamed(&self) {
-        self.known().has_unnamed = true;
+        self.0.lock().has_unnamed = true;
     }
 
     /// Records that the client connects with a login.
     pub(crate) fn add_login(&self) {
-        self.known().has_any = true;
+        self.0.lock().has_any = true;
     }
 
     /// Returns the bytes of the entries for the identities that each connection has.
     fn len_min(&self) -> usize {
         let mut len = 0;
-        for digest in &self.known().digests {
+        for digest in &self.0.lock().digests {
             // The credentials have the form `user:password`.
             let user_len = digest.expose().iter().take_while(|byte| **byte != b':').count();
             len += entry_len(DIGEST, user_len);
@@ -87,26 +87,26 @@ impl Identities {
 
     /// Returns the bytes of the entries for all identities that a connection may have.
     pub(super) fn len_max(&self) -> usize {
-        let unnamed_len = if self.known().has_unnamed { UNNAMED_LEN } else { 0 };
+        let unnamed_len = if self.0.lock().has_unnamed { UNNAMED_LEN } else { 0 };
         self.len_min() + unnamed_len
     }
 
     /// Returns the bytes of the entries for the identities that a server has named, or else
     /// [`len_max`](Self::len_max).
     pub(super) fn named_or_len_max(&self) -> usize {
-        let named_len = self.known().named_len;
+        let named_len = self.0.lock().named_len;
         named_len.unwrap_or_else(|| self.len_max())
     }
 
     /// Returns the number of identities that the application has added so far.
     pub(super) fn additions(&self) -> u64 {
-        self.known().additions
+        self.0.lock().additions
     }
 
     /// Records the bytes of the identities that a server has named. `additions` is their number
     /// from before the request, whose reply lacks all later ones.
     pub(super) fn record_named(&self, additions: u64, len: usize) {
-        let mut known = self.known();
+        let mut known = self.0.lock();
         if known.additions == additions {
             known.named_len = Some(len);
         }
@@ -114,24 +114,20 @@ impl Identities {
 
     /// Returns whether `who_am_i` can tell more than the client knows.
     pub(super) fn can_ask_server(&self) -> bool {
-        let known = self.known();
+        let known = self.0.lock();
         known.has_unnamed && !known.has_old_server
     }
 
     /// Records that a server does not support `who_am_i`.
     pub(super) fn record_old_server(&self) {
-        self.known().has_old_server = true;
-    }
-
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().has_old_server = true;
     }
 }
 
 /// Returns whether `client` has an identity to which `Acl::creator_all` can refer: from its login,
 /// or from a later `add_auth`.
 pub fn has_identity(client: &Client) -> bool {
-    client.shared().locals.get::<Identities>().known().has_any
+    client.shared().locals.get::<Identities>().0.lock().has_any
 }
 
 /// Returns an ACL that was read, in a form that `client` can write. A server hides the hashes from
@@ -149,7 +145,7 @@ pub fn with_known_hashes(client: &Client, acl: &[Acl]) -> Option<Vec<Acl>> {
         let is_of_user = |own: &&Acl| own.scheme() == DIGEST && own.id().starts_with(user);
         let named = client.default_acl.or_open().iter().find(is_of_user).cloned();
         // An entry with the `auth` scheme stands for all identities of the client.
-        let known = identities.known();
+        let known = identities.0.lock();
         let is_only_login = !known.has_unnamed
             && matches!(&known.digests[..], [only] if only.expose().starts_with(user.as_bytes()));
         Some(named.or(is_only_login.then(Acl::creator_all))?.with_perms(entry.perms()))

@@ -5,7 +5,7 @@
 //! retires a password changes a whole subtree, and the ancestor that still exists shows how.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use futures::future::join_all;
 
@@ -17,6 +17,7 @@ use crate::proto::ErrorCode;
 use crate::types::acl::Acl;
 use crate::types::acl_rules::{after_change_above, has_hidden_hash, is_open};
 use crate::types::container_acl::unmarked_acl;
+use crate::types::mutex::Mutex;
 use crate::types::path;
 use crate::types::path_limits::check_path_limits;
 
@@ -48,7 +49,7 @@ impl Ancestors {
     /// always so for the root.
     pub(super) fn knows_parent(&self, client: &Client, path: &str) -> bool {
         match ancestors_of(path).next() {
-            Some(parent) => self.lock().contains_key(&*client.chroot.full(parent)),
+            Some(parent) => self.0.lock().contains_key(&*client.chroot.full(parent)),
             None => true,
         }
     }
@@ -72,7 +73,7 @@ impl Ancestors {
                 continue;
             }
 
-            let mut known = self.lock();
+            let mut known = self.0.lock();
             known.insert(client.chroot.full(ancestor).into_owned(), Ancestor { acl, above });
             if known.len() > KNOWN_MAX {
                 known.pop_first();
@@ -96,7 +97,7 @@ impl Ancestors {
         no_node: Error,
     ) -> Result<(), Error> {
         // A copy, because the lock must not be held across the requests.
-        let known = self.lock().clone();
+        let known = self.0.lock().clone();
 
         let Some(parent) = path::parent(path) else { return Err(no_node) };
         if !known.contains_key(&*client.chroot.full(parent)) {
@@ -123,10 +124,6 @@ impl Ancestors {
             _ => Err(Error::rejected("get_acl", ErrorCode::NoAuth).with_path(Some(ancestor))),
         };
         client.ensure_path_with(parent, Parents::Container, acl_for).await.map(drop)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Ancestor>> {
-        self.0.lock().expect("nothing panics while it holds this lock")
     }
 }
 

@@ -2,12 +2,13 @@
 //! and the deletion of the node if no other handle has its path.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 
 use crate::io::runtime::Runtime;
+use crate::types::mutex::Mutex;
 
 /// Resolves when a deletion has ended.
 pub(super) type Ended = Shared<BoxFuture<'static, ()>>;
@@ -32,7 +33,7 @@ struct Deletion {
 impl Deletions {
     /// Returns the end of the newest deletion at this path, if it still runs.
     pub(super) fn at(&self, path: &str) -> Option<Ended> {
-        self.running.lock().get(path).map(|deletion| deletion.ended.clone())
+        self.running.0.lock().get(path).map(|deletion| deletion.ended.clone())
     }
 
     /// Runs a deletion in a task, which removes its entry at the end.
@@ -46,7 +47,7 @@ impl Deletions {
         let id = self.last_id;
 
         // The task may run on another thread, and must not end before its entry exists.
-        let mut running = self.running.lock();
+        let mut running = self.running.0.lock();
         let task = runtime.spawn_cleanup({
             let running = self.running.clone();
             let path = Arc::clone(&path);
@@ -59,21 +60,17 @@ impl Deletions {
     }
 
     pub(super) fn clear(&self) {
-        self.running.lock().clear();
+        self.running.0.lock().clear();
     }
 }
 
 impl Running {
     /// Forgets a deletion, unless a newer one at the same path has replaced it.
     fn remove(&self, id: u64, path: &str) {
-        let mut running = self.lock();
+        let mut running = self.0.lock();
         if running.get(path).is_some_and(|deletion| deletion.id == id) {
             running.remove(path);
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, Deletion>> {
-        self.0.lock().expect("nothing panics while it holds this lock")
     }
 }
 

@@ -40,7 +40,7 @@ impl Supervisor {
     /// # }
     /// ```
     pub fn state(&self) -> State {
-        let current = self.shared.current();
+        let current = self.shared.current.lock();
         let state = current.client.state();
 
         if current.is_closed {
@@ -70,7 +70,7 @@ impl Supervisor {
     /// # }
     /// ```
     pub fn session(&self) -> SupervisedSession {
-        let current = self.shared.current();
+        let current = self.shared.current.lock();
         let client = self.view.apply(&current.client);
         let generation = current.generation;
         drop(current);

@@ -82,7 +82,7 @@ impl Supervisor {
         let mut starting = options.start_in_background(&ensemble)?;
 
         let (supervisor, task) = Self::new(&starting.client, options, ensemble);
-        supervisor.shared.current().missed = Some(Missed::default());
+        supervisor.shared.current.lock().missed = Some(Missed::default());
 
         // The task's client must not count as one of the application's handles.
         starting.client = starting.client.for_background();

@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 use std::pin::Pin;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 
 use futures::{Stream, StreamExt};
@@ -21,6 +21,7 @@ use crate::io::event_queue::{EventReceiver, EventSender, Keep, event_queue};
 use crate::io::shared::Shared;
 use crate::ops::AddWatchMode;
 use crate::types::event::WatchUpdate;
+use crate::types::mutex::Mutex;
 use crate::types::path::Path;
 
 /// A persistent watch that a supervisor sets in every session, as a stream of updates; see
@@ -84,7 +85,7 @@ impl SupervisedWatcher {
         let id = shared.next_id.fetch_add(1, Ordering::Relaxed);
         let (sender, updates) = event_queue(Keep::Oldest, WatchUpdate::Lagged);
 
-        let client = view.apply(&shared.current().client).without_deadline();
+        let client = view.apply(&shared.current.lock().client).without_deadline();
         let first_request = FirstRequest {
             reply: client.add_watch(path.as_str(), mode),
             session: Arc::downgrade(&client.handle.shared),
@@ -146,8 +147,7 @@ impl Registration for WatchKeeper {
 
     /// Sets the watch, or waits for the request that the caller has queued.
     async fn request(&mut self, client: &Client) -> Result<PersistentWatcher, Error> {
-        let first_request =
-            self.spec.first_request.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let first_request = self.spec.first_request.lock().take();
 
         let result = match first_request {
             Some(request) if request.session.as_ptr() == Arc::as_ptr(&client.handle.shared) => {

@@ -2,9 +2,9 @@
 
 use std::fmt;
 use std::io::{self, Write};
-use std::sync::{Mutex, PoisonError};
 
 use super::{TappedFrame, WireTap};
+use crate::types::mutex::Mutex;
 
 /// A [`WireTap`] that prints each frame as a line of text.
 ///
@@ -40,7 +40,7 @@ impl TextTap {
 
 impl WireTap for TextTap {
     fn frame(&self, frame: &TappedFrame<'_>) {
-        let mut writer = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut writer = self.0.lock();
         let _ = writeln!(writer, "{frame}");
     }
 }

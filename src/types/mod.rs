@@ -11,6 +11,7 @@ pub(crate) mod create_mode;
 pub(crate) mod default_acl;
 pub(crate) mod event;
 pub(crate) mod moment;
+pub(crate) mod mutex;
 pub(crate) mod one_line;
 pub mod path;
 pub(crate) mod path_limits;

@@ -3,14 +3,14 @@
 use std::future::{self, pending};
 use std::mem;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::try_join_all;
 use futures::{FutureExt, StreamExt};
 use tokio::task::coop::unconstrained;
-use znode::__private::{ClientInternals, read_after_sync};
+use znode::__private::{ClientInternals, Mutex, read_after_sync};
 use znode::{
     Client, CreateMode, ErrorKind, EventType, OneshotWatcher, Op, Outcome, Reply, SessionId, Stat,
     State, StateStream, Version, WatchedEvent, Zxid,
@@ -136,7 +136,7 @@ impl Entrance {
     /// longer than its client, and a member that enters again would then be counted twice.
     async fn delete_earlier_members(&self) -> Result<(), RecipeError> {
         let client = &self.client;
-        let mut earlier = self.sessions().clone();
+        let mut earlier = self.sessions.lock().clone();
         earlier.retain(|id| *id != client.session_id() && *id != SessionId::NONE);
 
         if !earlier.is_empty() {
@@ -155,14 +155,10 @@ impl Entrance {
         }
 
         // The earlier sessions have no members now. Remember the current session, once.
-        let mut sessions = self.sessions();
+        let mut sessions = self.sessions.lock();
         sessions.retain(|id| !earlier.contains(id) && *id != client.session_id());
         sessions.push(client.session_id());
         Ok(())
-    }
-
-    fn sessions(&self) -> MutexGuard<'_, Vec<SessionId>> {
-        self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn ready_path(&self) -> String {

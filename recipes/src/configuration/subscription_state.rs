@@ -1,10 +1,11 @@
 //! The state that the task of a subscription shares with its streams and handles: the newest valid
 //! settings, and the settings and the error that the stream has not returned yet.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures::task::AtomicWaker;
+use znode::__private::Mutex;
 use znode::{Client, State as ClientState};
 
 use super::subscription::PublishedSettings;
@@ -63,7 +64,7 @@ impl<T> SubscriptionState<T> {
     /// Records which client knows that the member should use the newest valid settings, if any.
     pub(super) fn confirm(&self, client: Option<&Client>) {
         self.freshness.confirm(client);
-        self.state().confirmed_by = client.cloned();
+        self.state.lock().confirmed_by = client.cloned();
     }
 
     /// Stores an error that leaves the member's version unknown. The newest valid settings stay in
@@ -89,18 +90,18 @@ impl<T> SubscriptionState<T> {
     }
 
     pub(super) fn is_over(&self) -> bool {
-        self.state().is_over
+        self.state.lock().is_over
     }
 
     /// Returns the newest valid settings.
     pub(super) fn latest(&self) -> Option<Arc<PublishedSettings<T>>> {
-        self.state().latest.clone()
+        self.state.lock().latest.clone()
     }
 
     /// Returns whether the newest valid settings are those that the member should use now, as far
     /// as the client can know.
     pub(super) fn is_current(&self) -> bool {
-        let state = self.state();
+        let state = self.state.lock();
         state.confirmed_by.as_ref().is_some_and(|client| client.state() == ClientState::Connected)
     }
 
@@ -112,7 +113,7 @@ impl<T> SubscriptionState<T> {
         // The waker is registered first, so that no change after the check below is missed.
         self.waker.register(cx.waker());
 
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if std::mem::take(&mut state.is_unread) {
             return Poll::Ready(state.latest.clone().map(Ok));
         }
@@ -123,13 +124,9 @@ impl<T> SubscriptionState<T> {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State<T>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Changes the state, and wakes the stream.
     fn update<R>(&self, change: impl FnOnce(&mut State<T>) -> R) -> R {
-        let result = change(&mut self.state());
+        let result = change(&mut self.state.lock());
         self.waker.wake();
         result
     }

@@ -6,11 +6,11 @@
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use futures::future::join_all;
 use tokio::time::Instant;
-use znode::__private::ClientInternals;
+use znode::__private::{ClientInternals, Mutex};
 
 use super::format::Number;
 use super::number::Counter;
@@ -71,7 +71,7 @@ impl Blocks {
         let is_fresh = |expires_at: Instant| began_at < expires_at;
         let waiter = {
             // A new call gets a number at once only if one is left for each waiting call.
-            let mut stock = self.stock();
+            let mut stock = self.0.lock();
             if stock.available(is_fresh) > stock.waiters
                 && let Some(number) = stock.take(is_fresh)
             {
@@ -89,7 +89,7 @@ impl Blocks {
         loop {
             // Join the refill in flight, or begin one for all waiting calls.
             let refill = {
-                let mut stock = self.stock();
+                let mut stock = self.0.lock();
                 match stock.refill.as_ref().and_then(WeakFuture::upgrade) {
                     Some(refill) => refill,
                     None => {
@@ -103,7 +103,7 @@ impl Blocks {
 
             // A call that came later gets only what the others leave, and none of their errors.
             let was_counted = waiter.ticket <= last_ticket;
-            let mut stock = self.stock();
+            let mut stock = self.0.lock();
             if (was_counted || stock.available(is_usable) >= stock.waiters)
                 && let Some(number) = stock.take(is_usable)
             {
@@ -129,7 +129,7 @@ impl Blocks {
         let reserving = join_all(reservations);
         let refill = async move {
             let results = reserving.await;
-            let mut stock = blocks.stock();
+            let mut stock = blocks.0.lock();
             stock.refill = None;
 
             // Keep every block that was reserved, and report the first error.
@@ -147,10 +147,6 @@ impl Blocks {
         let refill = SharedFuture::new(refill);
         stock.refill = refill.downgrade();
         refill
-    }
-
-    fn stock(&self) -> MutexGuard<'_, Stock> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -173,6 +169,6 @@ impl Stock {
 
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
-        self.blocks.stock().waiters -= 1;
+        self.blocks.0.lock().waiters -= 1;
     }
 }

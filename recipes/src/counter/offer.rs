@@ -4,10 +4,10 @@
 //! addition as any other call: it waits for its turn, and reads the node. But then it *offers* its
 //! write to the transaction, and waits for the verdict. The handle's other calls wait meanwhile.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use tokio::sync::{mpsc, oneshot};
-use znode::__private::as_sent_by;
+use znode::__private::{Mutex, as_sent_by};
 use znode::{Client, Error, ErrorKind, Op, OpResult, Version};
 
 use super::calls::{Change, Decision, Function};
@@ -114,9 +114,7 @@ impl Offering {
         let cell = Arc::clone(&addition.cell);
         let addition = Arc::new(Mutex::new(addition.clone()));
         let current = Arc::clone(&addition);
-        let apply: Function = Box::new(move |data| {
-            current.lock().unwrap_or_else(PoisonError::into_inner).apply(data)
-        });
+        let apply: Function = Box::new(move |data| current.lock().apply(data));
 
         let (sender, offers) = mpsc::unbounded_channel();
         let submitted = cell.submit(Change::Offered(apply, sender))?;
@@ -125,7 +123,7 @@ impl Offering {
 
     /// Replaces the addition by that of the transaction's next attempt.
     pub(crate) fn repeat_with(&mut self, addition: &Addition) {
-        self.addition.lock().unwrap_or_else(PoisonError::into_inner).clone_from(addition);
+        self.addition.lock().clone_from(addition);
         self.decide(Verdict::Repeated);
     }
 

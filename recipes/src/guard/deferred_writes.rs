@@ -11,14 +11,14 @@
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::mem;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use futures::future::{FutureExt, OptionFuture, select_all};
 use tokio::task::coop::unconstrained;
 use tokio::time::Instant;
-use znode::__private::{ClientInternals, StateListener};
+use znode::__private::{ClientInternals, Mutex, StateListener};
 use znode::{Client, Error, ErrorKind, Op, OpResult, Outcome, Reply, State};
 
 use super::lost::{Asker, LostReason};
@@ -129,7 +129,7 @@ impl WriteQueue {
     /// Changes the writes, and then wakes their callers. Wakers may run any code, so the mutex is
     /// unlocked first.
     fn change<T>(&self, change: impl FnOnce(&mut Writes) -> T) -> T {
-        let mut writes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut writes = self.0.lock();
         let result = change(&mut writes);
         let wakers = mem::take(&mut writes.to_wake);
         drop(writes);

@@ -46,9 +46,10 @@ impl HeldLock {
 mod imp {
     use std::collections::{BTreeMap, BTreeSet};
     use std::hash::{DefaultHasher, Hash, Hasher};
+    use std::sync::MutexGuard;
     use std::sync::atomic::{AtomicU64, Ordering};
-    use std::sync::{Mutex, MutexGuard, PoisonError};
     use std::thread;
+    use znode::__private::Mutex;
 
     use znode::__private::ClientInternals;
     use znode::Client;
@@ -98,7 +99,7 @@ mod imp {
 
     impl Warned {
         fn should_warn(&self, lock: &str) -> bool {
-            let mut locks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut locks = self.0.lock();
             locks.len() < WARNED_MAX && locks.insert(lock.into())
         }
     }
@@ -247,7 +248,7 @@ mod imp {
     }
 
     fn orders() -> MutexGuard<'static, LockOrders> {
-        ORDERS.lock().unwrap_or_else(PoisonError::into_inner)
+        ORDERS.lock()
     }
 
     #[cfg(test)]

@@ -4,8 +4,10 @@
 //! after each conflict, it would never win. So it keeps its holds for one further attempt.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use znode::__private::Mutex;
 
 use super::parts::Parts;
 use crate::counter::Offering;
@@ -101,5 +103,5 @@ impl KeptHolds {
 }
 
 fn take(holds: &Mutex<Option<Holds>>) -> Option<Holds> {
-    holds.lock().unwrap_or_else(PoisonError::into_inner).take()
+    holds.lock().take()
 }

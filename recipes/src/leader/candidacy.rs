@@ -3,14 +3,14 @@
 use std::fmt;
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::Poll;
 
 use futures::future::FutureExt;
 use futures::stream::StreamExt;
 use tokio::sync::{Notify, oneshot};
 use znode::__private::event_queue::{EventSender, Keep, event_queue};
-use znode::__private::{ClientInternals, SessionHold, SpendBudget};
+use znode::__private::{ClientInternals, Mutex, SessionHold, SpendBudget};
 use znode::Zxid;
 
 use super::election::Election;
@@ -132,15 +132,11 @@ impl State {
 }
 
 impl Shared {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Changes the state of the candidacy and reports the event, while the state is locked. So a
     /// stream that is created at the same time reports the event only once, and reports no end of a
     /// leadership without its beginning.
     fn change(&self, event: Option<&LeaderEvent>, change: impl FnOnce(&mut State)) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         change(&mut state);
         if let Some(event) = event {
             state.send(event);
@@ -162,13 +158,13 @@ impl Shared {
             state.has_left = true;
             state.error = error.cloned();
         });
-        self.lock().listeners.clear();
+        self.state.lock().listeners.clear();
     }
 
     /// Returns a stream of the candidacy's events. The first ones describe the current state.
     fn events(&self) -> LeaderEvents {
         let (sender, events) = event_queue(Keep::Newest, LeaderEvent::Lagged);
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         // Without a stream, nobody may have asked whether the leadership is overdue.
         let loss = state.leading.as_ref().and_then(|leading| leading.guard.lost_by_now());
         if loss == Some(LostReason::Overdue) {
@@ -202,7 +198,8 @@ impl Shared {
     async fn lost_for_listeners(&self, guard: &Guard) -> LostReason {
         let mut lost = guard.lost();
         let mut lost_if_heard = poll_fn(|cx| {
-            let has_listener = self.lock().listeners.iter().any(|listener| !listener.is_closed());
+            let has_listener =
+                self.state.lock().listeners.iter().any(|listener| !listener.is_closed());
             if has_listener { lost.poll_unpin(cx) } else { Poll::Pending }
         });
         loop {
@@ -232,7 +229,7 @@ impl Candidacy {
     /// [fencing](znode::manual::locks#a-holder-can-lose-its-lock).
     #[doc(alias = "hasLeadership")]
     pub fn is_leader(&self) -> bool {
-        self.shared.lock().guard().is_some_and(|guard| guard.validity().state().is_held())
+        self.shared.state.lock().guard().is_some_and(|guard| guard.validity().state().is_held())
     }
 
     /// Returns the epoch: the fencing token of the current leadership. Returns `None` if the
@@ -240,7 +237,7 @@ impl Candidacy {
     /// whether it still leads, and this method still returns the token.
     #[doc(alias = "fencing_token")]
     pub fn epoch(&self) -> Option<Zxid> {
-        self.shared.lock().guard().map(Guard::token)
+        self.shared.state.lock().guard().map(Guard::token)
     }
 
     /// Returns a client whose writes take effect only while the current leadership lasts. Returns
@@ -250,7 +247,7 @@ impl Candidacy {
     /// belong to a later leadership than your read, and overwrite what another leader has written
     /// in between.
     pub fn client(&self) -> Option<GuardedClient> {
-        self.shared.lock().guard().map(Guard::client)
+        self.shared.state.lock().guard().map(Guard::client)
     }
 
     /// Waits until the candidate leads, and returns the fencing token of its leadership. Keep the
@@ -269,7 +266,7 @@ impl Candidacy {
             changed.as_mut().enable();
 
             let suspect_leadership = {
-                let state = self.shared.lock();
+                let state = self.shared.state.lock();
                 if let Some(error) = &state.error {
                     break error.clone();
                 }
@@ -346,7 +343,7 @@ impl Candidacy {
 impl fmt::Debug for Candidacy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // A log line does not make the guard give up early, as `epoch` would.
-        let epoch = self.shared.lock().leading.as_ref().and_then(|leading| {
+        let epoch = self.shared.state.lock().leading.as_ref().and_then(|leading| {
             leading.guard.validity().lost_unasked().is_none().then(|| leading.guard.token())
         });
         f.debug_struct("Candidacy").field("epoch", &epoch).finish_non_exhaustive()
@@ -437,7 +434,7 @@ impl Drop for EndOnDrop {
     fn drop(&mut self) {
         // If the application has dropped its handle, the streams end without an error.
         let has_handle = Arc::strong_count(&self.0) > 1;
-        if has_handle && !self.0.lock().has_left {
+        if has_handle && !self.0.state.lock().has_left {
             self.0.end(Some(&LostReason::Closed.into()));
         }
     }

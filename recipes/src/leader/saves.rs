@@ -6,9 +6,9 @@
 //! save only reads, and leaves the result to the next one.
 
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
-use znode::__private::ClientInternals;
+use znode::__private::{ClientInternals, Mutex};
 use znode::{CreateMode, ErrorKind, Op, OpResult, Outcome, Version};
 
 use super::save_versions::{NodeVersion, SaveVersions, Write};
@@ -83,7 +83,7 @@ impl Saves {
         self: &Arc<Self>,
         data: &[u8],
     ) -> impl Future<Output = Result<(), LockError>> + use<> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.newest += 1;
         state.newest_data = Some(data.into());
         let writes = match state.unused_read {
@@ -123,10 +123,10 @@ impl Saves {
             };
             retries.pause(self.client.unguarded(), refusal.clone()).await?;
 
-            let seen_before = self.state().versions.seen();
+            let seen_before = self.state.lock().versions.seen();
             let found = self.client.exists(&self.path).await?.map(|stat| stat.version);
 
-            let mut state = self.state();
+            let mut state = self.state.lock();
             if state.stored >= save {
                 return Ok(());
             }
@@ -166,14 +166,14 @@ impl Saves {
         for (write, reply) in attempt.writes {
             result = reply.await.map(drop);
             match &result {
-                Ok(()) => self.state().versions.record_success(write),
+                Ok(()) => self.state.lock().versions.record_success(write),
                 Err(error) if error.outcome() == Outcome::Unknown => {}
-                Err(_) => self.state().versions.record_refusal(write),
+                Err(_) => self.state.lock().versions.record_refusal(write),
             }
         }
         result?;
 
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.stored = state.stored.max(attempt.save);
         if state.stored == state.newest {
             state.newest_data = None;
@@ -183,16 +183,12 @@ impl Saves {
 
     /// Returns the error for the caller of a save, and keeps its outcome true from now on.
     fn record_failure(&self, save: u64, error: LockError) -> LockError {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let error = error.unknown_if(state.rewritten >= save);
         if state.newest == save && error.outcome() != Outcome::Unknown {
             state.newest_data = None;
         }
         error
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -8,10 +8,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::{pending, poll_fn};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::task::{Poll, Waker};
 
-use znode::__private::{ChildNames, ClientInternals};
+use znode::__private::{ChildNames, ClientInternals, Mutex};
 use znode::{Path, Zxid};
 
 use super::acquire::LockQueue;
@@ -150,7 +150,7 @@ impl Ticket {
     /// Counts the call in its line. Returns whether a list should follow its `create`, because the
     /// lock may be free for it. A wrong answer costs only that list, or a round trip.
     pub(super) fn enter(&mut self) -> bool {
-        let mut lines = self.lines.lock();
+        let mut lines = self.lines.0.lock();
         let line = lines.entry(self.key.clone()).or_default();
         let FirstLists { sent, arrived, len } = line.first_lists;
         let has_list = match self.mode {
@@ -249,7 +249,7 @@ impl Ticket {
     pub(super) fn wake_missing(&self, children: &ChildNames) {
         let Stage::Waiting(_) = self.stage else { return };
         let children: BTreeSet<_> = children.iter().collect();
-        let mut lines = self.lines.lock();
+        let mut lines = self.lines.0.lock();
         let mut wakers = Vec::new();
         for ((_, path), call) in &mut line_of(&mut lines, &self.key).waiting {
             if !children.contains(znode::path::name(path)) {
@@ -284,7 +284,7 @@ impl Ticket {
     /// Records the node that this call waits for.
     pub(super) fn set_blocker(&self, path: &str) {
         let Stage::Waiting(age) = &self.stage else { return };
-        let mut lines = self.lines.lock();
+        let mut lines = self.lines.0.lock();
         let line = line_of(&mut lines, &self.key);
         if self.mode == Mode::Shared {
             line.is_reader_blocked = true;
@@ -341,7 +341,7 @@ impl Ticket {
             Stage::Left => return,
         };
 
-        let mut lines = self.lines.lock();
+        let mut lines = self.lines.0.lock();
         let line = line_of(&mut lines, &self.key);
         if line.calls == 1 {
             lines.remove(&self.key);
@@ -366,19 +366,13 @@ impl Ticket {
     }
 
     fn with_line<T>(&self, change: impl FnOnce(&mut Line) -> T) -> T {
-        change(line_of(&mut self.lines.lock(), &self.key))
+        change(line_of(&mut self.lines.0.lock(), &self.key))
     }
 }
 
 impl Drop for Ticket {
     fn drop(&mut self) {
         self.leave();
-    }
-}
-
-impl Lines {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Key, Line>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,13 +2,13 @@
 
 use std::fmt;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::stream::{Stream, StreamExt};
-use znode::__private::yield_at_end;
+use znode::__private::{Mutex, yield_at_end};
 
 use super::acquire::LockQueue;
 use super::wait::{Wait, granted};
@@ -141,7 +141,7 @@ impl Stream for Waiting {
         }
 
         // The position was set by the poll above, or by an earlier poll.
-        let newest = lock(&self.unreported).take();
+        let newest = self.unreported.lock().take();
         if let Some(place) = newest
             && self.last_reported.as_ref() != Some(&place)
         {
@@ -169,7 +169,7 @@ impl fmt::Debug for Waiting {
 
 impl PlaceListener<'_> {
     pub(super) fn report(self, place: &Place) {
-        *lock(self.0) = Some(place.clone());
+        *self.0.lock() = Some(place.clone());
     }
 }
 
@@ -181,8 +181,4 @@ async fn acquire_and_report(
 ) -> Result<Guard, LockError> {
     let wait_for_turn = |node| queue.wait_alone(node, list_interval, Some(PlaceListener(slot)));
     queue.acquire_by(Wait::UntilAcquired, wait_for_turn).await.map(granted)
-}
-
-fn lock(slot: &Mutex<Option<Place>>) -> MutexGuard<'_, Option<Place>> {
-    slot.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,9 +1,9 @@
 //! The nodes that a candidate has created, so that it can confirm their deletion when it leaves.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
-use znode::__private::read_after_sync;
+use znode::__private::{Mutex, read_after_sync};
 use znode::{Client, Error, ErrorKind};
 
 use super::queue_node::QueueNode;
@@ -21,7 +21,7 @@ pub(crate) struct CandidateNodes(Arc<Mutex<VecDeque<String>>>);
 impl CandidateNodes {
     /// Records the name of a node before the request that creates it is sent.
     pub(crate) fn add(&self, node: QueueNode) -> QueueNode {
-        let mut prefixes = self.lock();
+        let mut prefixes = self.0.lock();
         if prefixes.len() == NODES_MAX {
             prefixes.pop_front();
         }
@@ -34,7 +34,7 @@ impl CandidateNodes {
     /// # Errors
     /// A server's refusal, or the end of the session.
     pub(crate) async fn delete(&self, client: Client, election: &str) -> Result<(), Error> {
-        let prefixes = self.lock().clone();
+        let prefixes = self.0.lock().clone();
         if prefixes.is_empty() {
             return Ok(());
         }
@@ -53,9 +53,5 @@ impl CandidateNodes {
             }
         }
         Ok(())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, VecDeque<String>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -19,12 +19,11 @@ use std::future::Future;
 use std::mem;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
 use futures::future::ready;
 use znode::__private::{
-    ChildNames, CleanupOp, ClientInternals, OrphanNode, SendMark, child_names,
+    ChildNames, CleanupOp, ClientInternals, Mutex, OrphanNode, SendMark, child_names,
     is_transient_for_write,
 };
 use znode::{
@@ -239,7 +238,7 @@ impl QueueNode {
     /// Takes the reply to the [second list](Self::with_second_list) that has followed the newest
     /// read of the contenders.
     pub(crate) fn take_second_list(&self) -> Option<Reply<ChildNames>> {
-        self.node.second_list.as_ref()?.reply().take()
+        self.node.second_list.as_ref()?.reply.lock().take()
     }
 
     /// Deletes the node, and waits until it certainly does not exist any more.
@@ -369,7 +368,7 @@ impl Node {
 
     fn send_second_list(&self) {
         if let Some(second) = &self.second_list {
-            *second.reply() = Some(child_names(&self.client, second.path.as_str()));
+            *second.reply.lock() = Some(child_names(&self.client, second.path.as_str()));
         }
     }
 
@@ -622,12 +621,6 @@ impl Future for DeleteReply {
             Self::NodeOnly(reply) => Pin::new(reply).poll(cx),
             Self::WithTombstone(reply) => Pin::new(reply).poll(cx).map_ok(|_results| ()),
         }
-    }
-}
-
-impl SecondList {
-    fn reply(&self) -> MutexGuard<'_, Option<Reply<ChildNames>>> {
-        self.reply.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

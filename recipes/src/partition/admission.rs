@@ -5,10 +5,10 @@
 //! can outlast the membership. kazoo's members have no such node.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures::future::try_join_all;
-use znode::__private::ClientInternals;
+use znode::__private::{ClientInternals, Mutex};
 use znode::{Client, Error, ErrorKind, Parents};
 
 use super::assignment::Division;
@@ -40,14 +40,14 @@ impl SignatureNode {
 
     /// Replaces the node, which another client has deleted.
     pub(super) fn replace(&self, node: OwnedNode) {
-        let mut current = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.0.lock();
         current.forget();
         *current = node;
     }
 
     /// Returns the node, unless the member or a part still needs it.
     pub(super) fn into_last(self: Arc<Self>) -> Option<OwnedNode> {
-        Some(Arc::into_inner(self)?.0.into_inner().unwrap_or_else(PoisonError::into_inner))
+        Some(Arc::into_inner(self)?.0.into_inner())
     }
 }
 

@@ -4,12 +4,12 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures::stream::{BoxStream, Stream, StreamExt, unfold};
 use tokio::sync::oneshot;
-use znode::__private::yield_at_end;
+use znode::__private::{Mutex, yield_at_end};
 
 use super::events::ShareEvents;
 use super::part::Part;
@@ -276,7 +276,7 @@ impl Stream for Share {
     type Item = Result<Part, RecipeError>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.parts.get_mut().unwrap_or_else(PoisonError::into_inner).poll_next_unpin(cx)
+        self.parts.get_mut().poll_next_unpin(cx)
     }
 }
 

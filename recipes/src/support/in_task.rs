@@ -7,11 +7,12 @@
 
 use std::fmt;
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures::future::BoxFuture;
 use tracing::Instrument;
+use znode::__private::Mutex;
 
 use super::runtime::{AbortOnDrop, Runtime, task_result};
 
@@ -81,15 +82,11 @@ impl<T> Slot<T> {
     }
 
     fn poll(&self, cx: &mut Context<'_>) -> Poll<T> {
-        match self.lock().as_mut() {
+        match self.0.lock().as_mut() {
             Some(work) => work.as_mut().poll(cx),
             // The owner has dropped the work, and aborts the task.
             None => Poll::Pending,
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<BoxFuture<'static, T>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -101,7 +98,7 @@ impl<T> Owner<T> {
 
 impl<T> Drop for Owner<T> {
     fn drop(&mut self) {
-        *self.0.lock() = None;
+        *self.0.0.lock() = None;
     }
 }
 

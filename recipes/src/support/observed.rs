@@ -1,9 +1,10 @@
 //! A value whose changes tasks can wait for.
 
 use std::pin::pin;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 
 use tokio::sync::Notify;
+use znode::__private::Mutex;
 
 /// A value behind a mutex. Tasks can wait until it changes.
 #[derive(Debug)]
@@ -19,7 +20,7 @@ impl<T> Observed<T> {
 
     /// Locks the value. A change through the returned guard does not wake the waiting tasks.
     pub(crate) fn lock(&self) -> MutexGuard<'_, T> {
-        self.value.lock().unwrap_or_else(PoisonError::into_inner)
+        self.value.lock()
     }
 
     /// Changes the value, and wakes all waiting tasks.

@@ -4,11 +4,11 @@
 //! repeated in another session. A handle without a supervisor has only one state.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures::stream::{BoxStream, Stream};
 use tokio::time::Instant;
-use znode::__private::{ClientInternals, SpendBudget, with_advice};
+use znode::__private::{ClientInternals, Mutex, SpendBudget, with_advice};
 use znode::{Client, Error, ErrorKind, Outcome, SessionId, Supervisor};
 
 use super::sessions::{SessionError, Sessions, in_each_session};
@@ -244,7 +244,7 @@ impl<T: SessionState> PerSession<T> {
     /// Returns the state for the newest session, which may have ended, or may not be open yet.
     fn newest(&self) -> GenerationState<T> {
         let Some(states) = &self.states else { return (0, Arc::clone(&self.base)) };
-        let mut newest = states.newest.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut newest = states.newest.lock();
         let session = states.sessions.at_current_session();
 
         // What a state remembers is valid only in its own session.

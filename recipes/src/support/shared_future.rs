@@ -5,10 +5,11 @@
 //! does. Here, a poll waits for the end of the other one, and then looks for itself.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures::future::{BoxFuture, FutureExt, Shared, WeakShared};
+use znode::__private::Mutex;
 
 /// All clones resolve with the same output. The work is dropped with the last of them.
 #[derive(Debug, Clone)]
@@ -47,7 +48,7 @@ impl<T: Clone> Future for SharedFuture<T> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
         let Self { work, poll_lock } = self.get_mut();
-        let _guard = poll_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = poll_lock.lock();
         work.poll_unpin(cx)
     }
 }

@@ -5,13 +5,14 @@
 //! task is woken first, and no call waits for a future that is not polled.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 use tokio::sync::oneshot;
 use tokio::task::coop::unconstrained;
 use tracing::{Instrument, Span};
+use znode::__private::Mutex;
 
 /// The waiting calls of a handle whose state in a session is a `T`.
 pub(super) struct WaitingCalls<T>(Mutex<Calls<T>>);
@@ -58,7 +59,7 @@ impl<T> WaitingCalls<T> {
             let _ = caller.send(running);
         };
 
-        let mut calls = self.lock();
+        let mut calls = self.0.lock();
         let ticket = calls.next_ticket;
         calls.next_ticket += 1;
         calls.by_ticket.insert(ticket, Box::new(begin));
@@ -67,18 +68,14 @@ impl<T> WaitingCalls<T> {
 
     /// Begins all calls with `state`. The lock makes new calls on other threads wait for that.
     pub(super) fn begin_all(&self, state: &Arc<T>) {
-        let mut calls = self.lock();
+        let mut calls = self.0.lock();
         while let Some((_, begin)) = calls.by_ticket.pop_first() {
             begin(Arc::clone(state));
         }
     }
 
     fn remove(&self, ticket: u64) {
-        self.lock().by_ticket.remove(&ticket);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Calls<T>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().by_ticket.remove(&ticket);
     }
 }
 

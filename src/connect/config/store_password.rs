@@ -1,11 +1,11 @@
 //! Gives a key store the password of its setting, and follows changes of that password's file.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 use super::secret_files::read_one;
 use super::values::{ConfigValues, Kind};
 use crate::io::tls::KeyStore;
+use crate::types::mutex::Mutex;
 use crate::types::secret::Secret;
 
 /// A file with a password, which operators may replace together with its store.
@@ -37,7 +37,7 @@ pub(super) fn with_password(
         directory: directory.to_owned(),
         is_failing: false,
     });
-    store.password_reader(move || file.lock().unwrap_or_else(PoisonError::into_inner).read())
+    store.password_reader(move || file.lock().read())
 }
 
 impl PasswordFile {

@@ -1,10 +1,11 @@
 //! The paths at which handles of a session want to have a node.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use crate::client::Client;
 use crate::client::internals::ClientInternals;
+use crate::types::mutex::Mutex;
 
 /// Keeps the sweeper from deleting the node at a path, until this value is dropped. A handle needs
 /// it if an earlier request, or another handle, can have given up a node with the same name.
@@ -24,14 +25,14 @@ impl Ownership {
     pub fn new(client: &Client, path: &str) -> Self {
         let owners = client.session_local::<Owners>();
         let path = client.chroot.full(path);
-        *owners.lock().entry(path.to_string()).or_default() += 1;
+        *owners.0.lock().entry(path.to_string()).or_default() += 1;
         Self { owners, path: path.into_owned() }
     }
 }
 
 impl Drop for Ownership {
     fn drop(&mut self) {
-        let mut owners = self.owners.lock();
+        let mut owners = self.owners.0.lock();
         if let Some(count) = owners.get_mut(&self.path)
             && *count > 1
         {
@@ -42,13 +43,7 @@ impl Drop for Ownership {
     }
 }
 
-impl Owners {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, usize>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 /// Returns whether a handle of the session has the [`Ownership`] of `path`.
 pub(super) fn is_owned(client: &Client, path: &str) -> bool {
-    client.session_local::<Owners>().lock().contains_key(&*client.chroot.full(path))
+    client.session_local::<Owners>().0.lock().contains_key(&*client.chroot.full(path))
 }

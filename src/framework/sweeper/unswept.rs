@@ -1,7 +1,7 @@
 //! The orphan nodes that the sweeper has not finished with, and that would block other clients if
 //! the session were handed over.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use tokio::time::Instant;
 
@@ -9,6 +9,7 @@ use super::owners::is_owned;
 use crate::client::Client;
 use crate::client::internals::ClientInternals;
 use crate::io::shared::add_listener;
+use crate::types::mutex::Mutex;
 
 /// An orphan node that may exist. The session lists it until it is dropped.
 #[derive(Debug)]
@@ -26,7 +27,7 @@ impl Unswept {
     pub(super) fn add(client: &Client, path: &str, expected_until: Instant) -> Arc<Self> {
         let node = Arc::new(Self { path: client.chroot.full(path).into_owned(), expected_until });
         let list = client.session_local::<List>();
-        add_listener(&mut list.lock(), Arc::downgrade(&node), |node| node.strong_count() == 0);
+        add_listener(&mut list.0.lock(), Arc::downgrade(&node), |node| node.strong_count() == 0);
         node
     }
 
@@ -35,15 +36,9 @@ impl Unswept {
     pub(crate) fn last_expected(client: &Client) -> Option<Arc<Self>> {
         let root = client.without_chroot();
         let list = client.session_local::<List>();
-        let nodes: Vec<_> = list.lock().iter().filter_map(Weak::upgrade).collect();
+        let nodes: Vec<_> = list.0.lock().iter().filter_map(Weak::upgrade).collect();
 
         let unwanted = nodes.into_iter().filter(|node| !is_owned(&root, &node.path));
         unwanted.max_by_key(|node| node.expected_until)
-    }
-}
-
-impl List {
-    fn lock(&self) -> MutexGuard<'_, Vec<Weak<Unswept>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -7,7 +7,7 @@ use std::any::Any;
 
 use futures::future::BoxFuture;
 
-use super::{TransactionContext, lock};
+use super::TransactionContext;
 use crate::client::Client;
 use crate::error::Error;
 use crate::ops::Op;
@@ -56,7 +56,7 @@ pub fn extend<E: Extension>(
     new: impl FnOnce() -> E,
     change: impl FnOnce(&mut E),
 ) {
-    let mut draft = lock(&tx.draft);
+    let mut draft = tx.draft.lock();
     let extension: &mut dyn Any = &mut **draft.extension.get_or_insert_with(|| Box::new(new()));
     change(extension.downcast_mut().expect("the recipes have one type of extension"));
 }

@@ -25,12 +25,13 @@ use std::fs::File;
 use std::io::{self, Read, Seek, Write};
 use std::mem;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 pub(crate) use record::Record;
 
 use crate::error::Error;
 use crate::proto::SessionId;
+use crate::types::mutex::Mutex;
 
 /// A session file whose lock this process has. It belongs to one client or supervisor.
 #[derive(Debug)]
@@ -88,19 +89,19 @@ impl SessionFile {
     pub(crate) fn release(self: Arc<Self>) {
         // A file to which a ticket was written always has another reference.
         if let Some(unused) = Arc::into_inner(self) {
-            platform::unlock(&unused.lock().file);
+            platform::unlock(&unused.inner.lock().file);
         }
     }
 
     /// Returns the session of the dead process, unless its ticket has been used.
     pub(crate) fn predecessor(&self) -> Option<SessionId> {
-        self.lock().predecessor.as_ref().map(|record| record.session_id)
+        self.inner.lock().predecessor.as_ref().map(|record| record.session_id)
     }
 
     /// Returns the ticket of the dead process, and removes it from the file. Each use of a ticket
     /// renews its session, so a process that crashes at each start must not find it again.
     pub(crate) fn take_predecessor(&self) -> Option<Record> {
-        let record = self.lock().predecessor.take()?;
+        let record = self.inner.lock().predecessor.take()?;
         if let Err(error) = self.clear(record.session_id) {
             self.warn_of_failed_write(&error);
         }
@@ -109,7 +110,7 @@ impl SessionFile {
 
     /// Replaces the content of the file with `record`.
     fn write(self: &Arc<Self>, record: &Record) -> io::Result<()> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         if !inner.is_kept {
             // Guards and their work can outlive every handle of the client. So this value is never
             // dropped, and only the end of the process releases the lock.
@@ -125,7 +126,7 @@ impl SessionFile {
 
     /// Empties the file, unless it has the ticket of another session by now.
     fn clear(&self, session_id: SessionId) -> io::Result<()> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         if inner.stored == Some(session_id) {
             inner.file.set_len(0)?;
             inner.stored = None;
@@ -141,16 +142,12 @@ impl SessionFile {
              this session has expired"
         );
     }
-
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().expect("nothing panics while it holds this lock")
-    }
 }
 
 impl StoredTicket {
     /// Writes the session's ticket to `file`, unless it was withdrawn. Logs a failure.
     pub(crate) fn store(&self, file: &Arc<SessionFile>, record: &Record) {
-        let mut storage = self.lock();
+        let mut storage = self.0.lock();
         if matches!(*storage, Storage::Withdrawn) {
             return;
         }
@@ -169,7 +166,7 @@ impl StoredTicket {
     /// # Errors
     /// The file cannot be emptied. The message names it.
     pub(crate) fn withdraw(&self) -> io::Result<()> {
-        let mut storage = self.lock();
+        let mut storage = self.0.lock();
         if let Storage::Stored(file, session_id) = &*storage
             && let Err(error) = file.clear(*session_id)
         {
@@ -179,10 +176,6 @@ impl StoredTicket {
 
         *storage = Storage::Withdrawn;
         Ok(())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Storage> {
-        self.0.lock().expect("nothing panics while it holds this lock")
     }
 }
 
@@ -224,7 +217,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("session");
         let ending = SessionFile::acquire(&path).unwrap().unwrap();
-        let _inherited = ending.lock().file.try_clone().unwrap();
+        let _inherited = ending.inner.lock().file.try_clone().unwrap();
 
         drop(ending);
 
@@ -236,7 +229,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("session");
         let failed = SessionFile::acquire(&path).unwrap().unwrap();
-        let _inherited = failed.lock().file.try_clone().unwrap();
+        let _inherited = failed.inner.lock().file.try_clone().unwrap();
 
         failed.release();
 
@@ -269,10 +262,10 @@ mod tests {
         ticket.store(&file, &Record { session_id: SessionId(1), password: vec![7; 16].into() });
 
         let read_only = File::open(&file.path).unwrap();
-        let writable = mem::replace(&mut file.lock().file, read_only);
+        let writable = mem::replace(&mut file.inner.lock().file, read_only);
         ticket.withdraw().unwrap_err();
 
-        file.lock().file = writable;
+        file.inner.lock().file = writable;
         ticket.withdraw().unwrap();
         assert_eq!(std::fs::read_to_string(&file.path).unwrap(), "");
     }

@@ -23,13 +23,13 @@ struct ReadState(Arc<Shared>, Mutex<Vec<State>>);
 
 impl Wake for ReadState {
     fn wake(self: Arc<Self>) {
-        self.1.lock().unwrap().push(self.0.change().state);
+        self.1.lock().push(self.0.change().state);
     }
 }
 
 impl StateListener for ReadState {
     fn state_changed(&self) {
-        self.1.lock().unwrap().push(self.0.change().state);
+        self.1.lock().push(self.0.change().state);
     }
 }
 
@@ -40,7 +40,7 @@ fn state_listener_can_read_the_state_of_the_session() {
     let listener = Arc::downgrade(&reader);
     shared.add_state_listener(listener);
     shared.enter(State::Suspect, None);
-    assert_eq!(*reader.1.lock().unwrap(), [State::Suspect]);
+    assert_eq!(*reader.1.lock(), [State::Suspect]);
 }
 
 #[test]
@@ -51,7 +51,7 @@ fn waker_of_a_listener_can_read_the_state_of_the_session() {
     let mut states = shared.states();
     while states.poll_next_unpin(&mut Context::from_waker(&waker)).is_ready() {}
     shared.enter(State::Suspect, None);
-    assert_eq!(*reader.1.lock().unwrap(), [State::Suspect]);
+    assert_eq!(*reader.1.lock(), [State::Suspect]);
 }
 
 #[cfg(feature = "__tls")]

@@ -1,8 +1,8 @@
 //! Creates the settings of TLS connections from the user's options, and creates them again when a
 //! file has changed.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rustls::client::Resumption;
@@ -21,6 +21,7 @@ use super::trust::Trust;
 use super::verifier::{TrustAnyServer, Verifier};
 use crate::error::tls::{TlsError, TlsFault};
 use crate::io::file_reads::read_files;
+use crate::types::mutex::Mutex;
 
 /// How long a connection waits while another one reads the files. After that, the disk probably
 /// hangs, and the connection uses the current settings.
@@ -90,7 +91,7 @@ impl Loader {
     /// changed.
     pub(super) async fn settings(self: Arc<Self>) -> Settings {
         self.read_changed_files().await;
-        self.current().clone()
+        self.current.lock().clone()
     }
 
     /// Makes the settings reflect the files as they were at this call, or later.
@@ -125,17 +126,13 @@ impl Loader {
         let mut changes = stores.refresh();
         if changes.iter().any(|change| matches!(change, Change::Applied { .. })) {
             match stores.settings() {
-                Ok(settings) => *self.current() = settings,
+                Ok(settings) => *self.current.lock() = settings,
                 Err(error) => {
                     changes.push(Change::Unusable { location: "options".to_owned(), error });
                 }
             }
         }
         changes
-    }
-
-    fn current(&self) -> MutexGuard<'_, Settings> {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

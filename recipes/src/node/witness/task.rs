@@ -38,7 +38,7 @@ pub(super) fn run(shared: Arc<Shared>) -> impl Future<Output = ()> + Send {
 
             // Under the lock of `push`, so that a new transaction finds this task or starts
             // another.
-            let mut sender = task.shared.sender();
+            let mut sender = task.shared.sender.lock();
             sender.has_task = sender.chain.has_waiting();
             task.is_finished = !sender.has_task;
         }
@@ -49,7 +49,7 @@ impl Task {
     /// Executes transactions with one witness, and then deletes it.
     async fn use_slot(&mut self, mut slot: Slot) {
         let shared = Arc::clone(&self.shared);
-        let mut keep_generation = shared.sender().keep_generation();
+        let mut keep_generation = shared.sender.lock().keep_generation();
 
         loop {
             shared.step(|sender| sender.chain.begin_round());
@@ -63,19 +63,22 @@ impl Task {
             // A change that keeps the witness must be able to commit. But changes can overlap for
             // ever, so another handle can get the slot whenever one of them has ended.
             let previous_generation = keep_generation;
-            keep_generation = shared.sender().keep_generation();
+            keep_generation = shared.sender.lock().keep_generation();
             if keep_generation.is_none() || keep_generation != previous_generation {
                 slot.offer();
             }
 
-            if self.is_abandoned() || slot.is_recalled() || !shared.sender().chain.has_witness() {
+            if self.is_abandoned()
+                || slot.is_recalled()
+                || !shared.sender.lock().chain.has_witness()
+            {
                 break;
             }
         }
 
         // The witness needs its slot until it is deleted.
         shared.step(|sender| sender.chain.retire());
-        let deletion = shared.sender().deletion.take();
+        let deletion = shared.sender.lock().deletion.take();
         if let Some(deletion) = deletion {
             deletion.await;
         }
@@ -83,13 +86,13 @@ impl Task {
 
     /// Returns whether the handle is dropped, and all of its transactions have ended.
     fn is_abandoned(&self) -> bool {
-        self.shared.cleanup.get().is_some() && self.shared.sender().chain.is_idle()
+        self.shared.cleanup.get().is_some() && self.shared.sender.lock().chain.is_idle()
     }
 
     /// Waits until the handle is used or dropped, or until its slot is recalled.
     async fn idle(&self, slot: &mut Slot) {
         let client = &self.shared.client;
-        let is_kept = self.shared.sender().active_keeps > 0;
+        let is_kept = self.shared.sender.lock().active_keeps > 0;
         let recalled = async {
             // The future that keeps the witness may not be polled, so it gets only this much time.
             if is_kept {
@@ -182,7 +185,7 @@ async fn await_reply(
 /// Finds out which transactions were executed, and tells the chain.
 async fn prove(shared: &Shared, known: i32, sent: i32) {
     // The node is taken out, because the mutex cannot be held while the proof waits for replies.
-    let node = shared.sender().node.take();
+    let node = shared.sender.lock().node.take();
     let Some(mut node) = node else {
         shared.step(|sender| sender.chain.handle_proof(Ok(None)));
         return;
@@ -213,7 +216,7 @@ impl Drop for Task {
         }
 
         // The runtime has ended, so no transaction will get its result in another way.
-        let mut sender = self.shared.sender();
+        let mut sender = self.shared.sender.lock();
         let aborted = sender.chain.abort();
         sender.in_flight.clear();
         sender.has_task = false;

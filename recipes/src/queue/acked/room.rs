@@ -5,10 +5,10 @@
 //! watch the items, and the list of a full queue is long, so the calls share that, too.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use tokio::sync::{mpsc, oneshot};
-use znode::__private::{ClientInternals, child_names_watched};
+use znode::__private::{ClientInternals, Mutex, child_names_watched};
 use znode::{Error, ErrorKind, OneshotWatcher, Outcome};
 
 use crate::error::RecipeError;
@@ -97,7 +97,7 @@ impl Room {
 
 impl Drop for Admission {
     fn drop(&mut self) {
-        let mut calls = lock(&self.gate.calls);
+        let mut calls = self.gate.calls.lock();
         let waiter = calls.waiting.remove(&self.ticket);
         if waiter.is_none() {
             calls.in_flight -= self.items;
@@ -112,7 +112,7 @@ impl Gates {
     /// Returns the gate of this queue. Starts its task if no other call uses it.
     fn open(&self, paths: &QueuePaths, capacity: usize) -> Arc<Gate> {
         let key = (paths.client.chroot().as_str().to_owned(), Arc::clone(&paths.path), capacity);
-        let mut gates = lock(&self.0);
+        let mut gates = self.0.lock();
         if let Some(gate) = gates.get(&key).and_then(Weak::upgrade) {
             return gate;
         }
@@ -137,7 +137,7 @@ impl Gate {
         items: usize,
     ) -> Result<Admission, RecipeError> {
         let (caller, admitted) = oneshot::channel();
-        let ticket = lock(&self.calls).push(Waiter { items, caller });
+        let ticket = self.calls.lock().push(Waiter { items, caller });
         let admission = Admission { gate: Arc::clone(&self), ticket, items };
         self.wake();
 
@@ -197,12 +197,12 @@ async fn admit_calls(
         loop {
             // A count serves only the calls that began before it. It includes the items of all
             // calls that have ended by now, because the session keeps its requests in order.
-            let (end, in_flight) = match &*lock(&calls) {
+            let (end, in_flight) = match &*calls.lock() {
                 calls if calls.waiting.is_empty() => break,
                 calls => (calls.next_ticket, calls.in_flight),
             };
             let respond = |room, result: Result<(), RecipeError>| {
-                let waiters = lock(&calls).pop(end, room);
+                let waiters = calls.lock().pop(end, room);
                 for waiter in waiters {
                     // The call may have just been dropped.
                     let _ = waiter.caller.send(result.clone());
@@ -248,8 +248,4 @@ async fn count_items(
         Err(error) if error.kind() == ErrorKind::NoNode => Ok((0, None)),
         Err(error) => Err(paths.failed(error)),
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -4,11 +4,11 @@
 //! this queue's path of claims, or comes from a restored backup. A list does not show the
 //! difference. So a consumer that has nothing to take reads the first claim now and then.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use znode::__private::ClientInternals;
+use znode::__private::{ClientInternals, Mutex};
 use znode::SessionId;
 
 use super::backlog::Listing;
@@ -34,7 +34,7 @@ impl ClaimCheck {
     /// Takes a new list.
     pub(super) fn record(&self, listing: &Listing) {
         let claimed = listing.items.iter().filter(|item| listing.claims.contains(&*item.name));
-        self.state().unchecked = claimed.min().map(|item| Arc::clone(&item.name));
+        self.0.lock().unchecked = claimed.min().map(|item| Arc::clone(&item.name));
     }
 
     /// Checks the first claim, unless that was done a short time ago.
@@ -45,7 +45,7 @@ impl ClaimCheck {
         let client = &paths.client;
         let now = client.runtime().now();
         let item = {
-            let state = self.state();
+            let state = self.0.lock();
             state
                 .unchecked
                 .clone()
@@ -69,7 +69,7 @@ impl ClaimCheck {
             Ok(_) | Err(_) => {}
         }
 
-        let mut state = self.state();
+        let mut state = self.0.lock();
         state.passed_at = Some(now);
         state.unchecked.take_if(|unchecked| *unchecked == item);
         Ok(())
@@ -81,16 +81,12 @@ impl ClaimCheck {
     /// As `run_if_due`.
     pub(super) async fn run_when_due(&self, paths: &QueuePaths) -> Result<(), RecipeError> {
         let due_at = {
-            let state = self.state();
+            let state = self.0.lock();
             state.unchecked.as_ref().and(state.passed_at).map(|at| at + INTERVAL)
         };
         if let Some(due_at) = due_at {
             paths.client.runtime().sleep_until(due_at).await;
         }
         self.run_if_due(paths).await
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

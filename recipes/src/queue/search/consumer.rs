@@ -6,13 +6,13 @@
 
 use std::fmt;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::try_join_all;
 use tokio::time::Instant;
-use znode::__private::ClientInternals;
+use znode::__private::{ClientInternals, Mutex};
 use znode::Error;
 
 use super::backlog::{Backlog, Candidate, Delay, Input, Now, Puts, Role, Search, Step};
@@ -94,7 +94,7 @@ impl Consumer {
     /// put after that time.
     pub(crate) fn begin_call_at(&self, role: Role, began_at: Instant) -> Call {
         let since_origin = began_at.saturating_duration_since(self.0.origin);
-        let search = self.backlog().begin_search(role, since_origin);
+        let search = self.0.backlog.lock().begin_search(role, since_origin);
         Call { search, wait_queue_entry: None, watches: Watches::default() }
     }
 
@@ -122,28 +122,28 @@ impl Consumer {
 
     /// Records that this handle has got an item, and whether other clients were in the wait queue.
     pub(crate) fn record_win(&self, had_other_waiters: bool) {
-        self.backlog().record_win(had_other_waiters, self.elapsed());
+        self.0.backlog.lock().record_win(had_other_waiters, self.elapsed());
     }
 
     /// Records that another consumer was faster.
     pub(crate) fn record_miss(&self, candidate: &Candidate) {
-        self.backlog().record_miss(candidate, self.elapsed());
+        self.0.backlog.lock().record_miss(candidate, self.elapsed());
     }
 
     /// Gives an item that this handle has tried or taken its old position again.
     pub(crate) fn put_back(&self, position: ItemPosition, delay: Delay) {
-        self.backlog().put_back(position, delay, self.elapsed());
+        self.0.backlog.lock().put_back(position, delay, self.elapsed());
     }
 
     /// Makes the next search list the items.
     pub(crate) fn forget_list(&self) {
-        self.backlog().forget_list();
+        self.0.backlog.lock().forget_list();
     }
 
     /// Skips a node of the queue as long as it exists, because it cannot be read as an item. Logs
     /// one warning about it.
     pub(crate) fn skip(&self, position: &ItemPosition, path: &str, error: impl fmt::Display) {
-        if self.backlog().skip(position) {
+        if self.0.backlog.lock().skip(position) {
             tracing::warn!(
                 path,
                 %error,
@@ -166,7 +166,8 @@ impl Consumer {
 
         // A count under the lock would hold up the calls that have just lost a claim. Calls that
         // begin meanwhile would have to wait for it, and then for their own.
-        let begins_with_count = self.backlog().begins_with_count(&mut call.search, self.now());
+        let begins_with_count =
+            self.0.backlog.lock().begins_with_count(&mut call.search, self.now());
         let puts = if begins_with_count {
             let count = self.shared_count(paths);
             // Replies wake many workers at once. They all join before the request is sent.
@@ -201,14 +202,14 @@ impl Consumer {
 
     /// Returns a count of the puts that has not been sent yet. Its first poll sends it.
     fn shared_count(&self, paths: &QueuePaths) -> SharedFuture<Result<Puts, Error>> {
-        let mut next_count = self.next_count();
+        let mut next_count = self.0.next_count.lock();
         if let Some(count) = next_count.as_ref().and_then(WeakFuture::upgrade) {
             return count;
         }
 
         let (consumer, paths) = (self.clone(), paths.clone());
         let count = SharedFuture::new(async move {
-            *consumer.next_count() = None;
+            *consumer.0.next_count.lock() = None;
             listing::count_puts(&paths).await
         });
         *next_count = count.downgrade();
@@ -242,7 +243,8 @@ impl Consumer {
         let failed = |error| paths.failed(error);
         loop {
             let now = self.now();
-            let step = self.backlog().step(&mut call.search, input, now, || paths.client.random());
+            let step =
+                self.0.backlog.lock().step(&mut call.search, input, now, || paths.client.random());
 
             input = match step {
                 Step::Try(candidate) => return Ok(Some(candidate)),
@@ -290,16 +292,8 @@ impl Consumer {
         Now { elapsed: self.elapsed(), wall_ms: wall_clock_ms() }
     }
 
-    fn next_count(&self) -> MutexGuard<'_, Option<WeakFuture<Result<Puts, Error>>>> {
-        self.0.next_count.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn elapsed(&self) -> Duration {
         self.0.runtime.now().saturating_duration_since(self.0.origin)
-    }
-
-    fn backlog(&self) -> MutexGuard<'_, Backlog> {
-        self.0.backlog.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,11 +1,12 @@
 //! A sharded queue in one session.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::Instant;
+use znode::__private::Mutex;
 use znode::Client;
 
 use super::growth::RunningCheck;
@@ -101,7 +102,7 @@ impl SessionShards {
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Returns a clone that shares everything but the unfinished takes.

@@ -2,10 +2,9 @@
 //! them for its next calls.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
-use znode::__private::ClientInternals;
+use znode::__private::{ClientInternals, Mutex};
 use znode::{Client, Outcome};
 
 use crate::error::RecipeError;
@@ -43,7 +42,7 @@ impl Unreturned {
             return item.report_loss();
         }
 
-        self.items().push_back(item);
+        self.items.lock().push_back(item);
         self.added.notify_waiters();
     }
 
@@ -55,7 +54,7 @@ impl Unreturned {
         loop {
             // Created before the check, so that no item is missed.
             let added = self.added.notified();
-            let first = self.items().pop_front();
+            let first = self.items.lock().pop_front();
             match first {
                 Some(item) if item.error.outcome() == Outcome::Unknown => {
                     item.report_loss();
@@ -66,15 +65,11 @@ impl Unreturned {
             }
         }
     }
-
-    fn items(&self) -> MutexGuard<'_, VecDeque<Item>> {
-        self.items.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Drop for Unreturned {
     fn drop(&mut self) {
-        self.items().iter().for_each(Item::report_loss);
+        self.items.lock().iter().for_each(Item::report_loss);
     }
 }
 

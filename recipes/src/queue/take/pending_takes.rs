@@ -9,12 +9,12 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use znode::__private::{ClientInternals, StateListener, Undoing};
+use znode::__private::{ClientInternals, Mutex, StateListener, Undoing};
 use znode::Client;
 
 use crate::error::RecipeError;
@@ -93,7 +93,7 @@ impl<T: Send + 'static> PendingTakes<T> {
         let future = work(claiming.clone());
         let work = Work { future, waker: Waker::noop().clone() };
 
-        let mut state = self.0.state();
+        let mut state = self.0.0.lock();
         if state.client.is_none() {
             state.client = Some(client.for_background());
             client.on_state_change(&self.0);
@@ -107,7 +107,7 @@ impl<T: Send + 'static> PendingTakes<T> {
 
     /// Continues the take of a cancelled call, if there is one.
     pub(super) fn resume<'a>(&'a self, client: &'a Client) -> Option<RunningTake<'a, T>> {
-        let mut state = self.0.state();
+        let mut state = self.0.0.lock();
         // An item comes first. Otherwise the oldest take continues, because it may have the search
         // for which the others wait. Surplus ones expire.
         let rank = |kept: &CancelledTake<T>| (!kept.take.claiming.is_set(), kept.take.number);
@@ -122,7 +122,7 @@ impl<T: Send + 'static> PendingTakes<T> {
 
     /// Returns whether there is an unfinished take.
     pub(super) fn has_any(&self) -> bool {
-        let state = self.0.state();
+        let state = self.0.0.lock();
         !state.running.is_empty() || !state.cancelled.is_empty()
     }
 }
@@ -162,7 +162,7 @@ impl<T: Send + 'static> RunningTake<'_, T> {
 
     /// Polls the take. Its result is `None` if it was undone, because the session is about to end.
     pub(crate) fn poll(&self, cx: &mut Context<'_>) -> Poll<Option<Taken<T>>> {
-        let mut slot = self.take.work();
+        let mut slot = self.take.work.lock();
         // Taken out for the poll, so that no call continues a future that has panicked.
         let Some(mut work) = slot.take() else { return Poll::Ready(None) };
 
@@ -182,9 +182,9 @@ impl<T: Send + 'static> RunningTake<'_, T> {
 
 impl<T: Send + 'static> Drop for RunningTake<'_, T> {
     fn drop(&mut self) {
-        let is_unfinished = self.take.work().is_some();
+        let is_unfinished = self.take.work.lock().is_some();
         let number = self.take.number;
-        let mut state = self.takes.0.state();
+        let mut state = self.takes.0.0.lock();
         state.running.remove(&number);
 
         if is_unfinished {
@@ -215,13 +215,9 @@ impl Claiming {
 }
 
 impl<T> Shared<T> {
-    fn state(&self) -> MutexGuard<'_, State<T>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Undoes all takes. A running one may belong to a stream that is never polled again.
     fn undo_all(&self) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         // `close` on another thread must wait for what this thread is about to undo.
         let _undoing = state.client.as_ref().map(Client::begin_undo);
         let cancelled = std::mem::take(&mut state.cancelled);
@@ -237,7 +233,7 @@ impl<T> Shared<T> {
 
 impl<T: Send + 'static> StateListener for Shared<T> {
     fn state_changed(&self) {
-        let is_closing = self.state().client.as_ref().is_some_and(Client::is_closing);
+        let is_closing = self.0.lock().client.as_ref().is_some_and(Client::is_closing);
         if is_closing {
             self.undo_all();
         }
@@ -256,13 +252,9 @@ impl<T> CancelledTake<T> {
 }
 
 impl<T> Take<T> {
-    fn work(&self) -> MutexGuard<'_, Option<Work<T>>> {
-        self.work.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Drops the future, and returns the waker of its call.
     fn undo(&self) -> Option<Waker> {
-        let work = self.work().take()?;
+        let work = self.work.lock().take()?;
         drop(work.future);
         Some(work.waker)
     }
@@ -275,7 +267,7 @@ async fn expire<T>(shared: Weak<Shared<T>>, runtime: Runtime, number: u64) {
         runtime.sleep(KEEP_TIME_BESIDE_CALLS).await;
         let Some(shared) = shared.upgrade() else { return };
 
-        let mut state = shared.state();
+        let mut state = shared.0.lock();
         if runtime.now() >= deadline || !state.running.is_empty() {
             let index = state.cancelled.iter().position(|kept| kept.take.number == number);
             let expired = index.map(|index| state.cancelled.remove(index));

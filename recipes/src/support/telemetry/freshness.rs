@@ -1,8 +1,8 @@
 //! Reports whether a copy of the servers' data is current: a cache, a subscription or a provider.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
-use znode::__private::{ClientInternals, Counted, Metric, StateListener};
+use znode::__private::{ClientInternals, Counted, Metric, Mutex, StateListener};
 use znode::{Client, State};
 
 use super::log_limited;
@@ -76,17 +76,13 @@ impl Freshness {
             client.on_state_change(source);
         }
 
-        let mut status = self.0.lock();
+        let mut status = self.0.status.lock();
         let removed = std::mem::replace(&mut status.source, source);
         self.0.report(&mut status, removed.as_deref());
     }
 }
 
 impl Inner {
-    fn lock(&self) -> MutexGuard<'_, Status> {
-        self.status.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Reports a change of the phase. `removed` is the source that was just removed, if any. Its
     /// client is used for the log.
     fn report(&self, status: &mut Status, removed: Option<&Source>) {
@@ -126,7 +122,7 @@ impl Source {
 impl StateListener for Source {
     fn state_changed(&self) {
         if let Some(copy) = self.copy.upgrade() {
-            copy.report(&mut copy.lock(), None);
+            copy.report(&mut copy.status.lock(), None);
         }
     }
 }

@@ -1,11 +1,11 @@
 //! Reports waits for locks, lost locks, and the terms of leaders.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, Once, PoisonError};
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use tokio::time::Instant;
-use znode::__private::{ClientInternals, Counted, Metric, PATHS_MAX, path_label};
+use znode::__private::{ClientInternals, Counted, Metric, Mutex, PATHS_MAX, path_label};
 use znode::{Client, Zxid};
 
 use super::log_limited;
@@ -193,7 +193,7 @@ impl<'a> AcquireMetrics<'a> {
     /// Adds the outcome to those of the session's earlier calls. Returns whether the lock is stuck.
     fn record_outcome(&self, now: Instant) -> bool {
         let streaks = self.client.session_local::<Mutex<Streaks>>();
-        let mut streaks = streaks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut streaks = streaks.lock();
         match self.outcome {
             // The key is an allocation, which most grants do not need.
             WaitOutcome::Granted if !streaks.is_empty() => {

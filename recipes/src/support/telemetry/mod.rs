@@ -11,11 +11,10 @@ mod locks;
 mod stuck;
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
-use znode::__private::{ClientInternals, Metric};
+use znode::__private::{ClientInternals, Metric, Mutex};
 use znode::Client;
 
 pub(crate) use self::deliveries::{DeliveryOutcome, DeliveryReport};
@@ -71,7 +70,7 @@ impl LogLimit {
         now: Instant,
         log: impl FnOnce(Option<u64>),
     ) {
-        let mut periods = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut periods = self.0.lock();
         let period = periods.entry(message).or_insert_with(|| Period {
             began: now,
             logged: BTreeMap::new(),
