@@ -32,7 +32,7 @@ pub use crate::io::cleanups::{Cleanup, Undoing};
 pub use crate::io::holders::Holder;
 pub use crate::io::last_step::SessionHold;
 pub use crate::io::metric::{Counted, Labels, Metric, PATHS_MAX, path_label};
-pub use crate::io::shared::add_listener;
+pub use crate::io::shared::listeners::add_listener;
 #[cfg(feature = "__tls")]
 pub use crate::io::tls::{
     provider as tls_provider, store as tls_store, trust as tls_trust, verifier as tls_verifier,

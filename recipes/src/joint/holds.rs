@@ -12,7 +12,7 @@ use znode::__private::Mutex;
 use super::parts::Parts;
 use crate::counter::Offering;
 use crate::error::RecipeError;
-use crate::queue::{Admission, Room};
+use crate::queue::{Reservation, Room};
 use crate::support::in_task::ScopedTask;
 use crate::support::runtime::Runtime;
 
@@ -22,7 +22,7 @@ const HOLD_TIME: Duration = Duration::from_secs(1);
 pub(super) struct Holds {
     rooms: Vec<Room>,
     /// One for each room, or none.
-    admissions: Vec<Admission>,
+    reservations: Vec<Reservation>,
     /// By the paths of the counters.
     pub(super) offerings: BTreeMap<String, Offering>,
 }
@@ -42,7 +42,7 @@ impl Holds {
         let size = |room: &Room| (room.path().to_owned(), room.items);
         let fitting = kept.filter(|kept| kept.rooms.iter().map(size).eq(rooms.iter().map(size)));
         let Some(mut kept) = fitting else {
-            return Self { rooms, admissions: Vec::new(), offerings: BTreeMap::new() };
+            return Self { rooms, reservations: Vec::new(), offerings: BTreeMap::new() };
         };
 
         // The first counter may have to wait for a new turn.
@@ -62,15 +62,15 @@ impl Holds {
     pub(super) async fn enter_rooms(&mut self, runtime: &Runtime) -> Result<(), RecipeError> {
         let mut first = 0;
         let mut hold_time = HOLD_TIME;
-        while self.admissions.len() < self.rooms.len() {
-            let next = (first + self.admissions.len()) % self.rooms.len();
+        while self.reservations.len() < self.rooms.len() {
+            let next = (first + self.reservations.len()) % self.rooms.len();
             let entering = self.rooms[next].enter();
-            if self.admissions.is_empty() {
-                self.admissions.push(entering.await?);
-            } else if let Ok(admission) = runtime.timeout(hold_time, entering).await {
-                self.admissions.push(admission?);
+            if self.reservations.is_empty() {
+                self.reservations.push(entering.await?);
+            } else if let Ok(reservation) = runtime.timeout(hold_time, entering).await {
+                self.reservations.push(reservation?);
             } else {
-                self.admissions.clear();
+                self.reservations.clear();
                 first = next;
                 hold_time = hold_time.saturating_mul(2);
             }
@@ -80,7 +80,7 @@ impl Holds {
 
     /// Keeps the holds for the next attempt. Returns `None` if there are none.
     pub(super) fn keep(self, runtime: &Runtime) -> Option<KeptHolds> {
-        if self.admissions.is_empty() && self.offerings.is_empty() {
+        if self.reservations.is_empty() && self.offerings.is_empty() {
             return None;
         }
 

@@ -14,7 +14,7 @@ use super::member_list::{Children, read_children};
 use super::member_names;
 use super::member_updates::{apply_updates, member_updates};
 use super::node::PersistentNode;
-use super::node_status::NodeStates;
+use super::node_state::NodeStates;
 use super::upkeep::NodeSpec;
 use crate::error::RecipeError;
 use crate::node::Layout;

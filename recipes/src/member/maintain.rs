@@ -12,7 +12,8 @@ use znode::{
     SessionId, Stat, Version, Zxid,
 };
 
-use super::node_status::{NodeState, NodeStatus, RequestedData};
+use super::node_state::NodeState;
+use super::node_status::{NodeStatus, RequestedData};
 use super::path_use::{Deletion, Handle, PathUse};
 use super::removal::Removal;
 use super::touch::Touch;

@@ -17,6 +17,7 @@ mod member_list;
 mod member_names;
 mod member_updates;
 mod node;
+mod node_state;
 mod node_status;
 mod path_use;
 mod removal;
@@ -31,6 +32,6 @@ pub(crate) use member_list::read_children;
 #[cfg(feature = "discovery")]
 pub(crate) use member_updates::{Updates, member_updates};
 pub use node::PersistentNode;
-pub use node_status::{NodeState, NodeStates};
+pub use node_state::{NodeState, NodeStates};
 pub use ttl::TtlNode;
 pub(crate) use upkeep::NodeSpec;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use znode::{Client, Supervisor, TTL_MAX, Zxid};
 
 use super::node::PersistentNode;
-use super::node_status::{NodeState, NodeStates};
+use super::node_state::{NodeState, NodeStates};
 use super::upkeep::NodeSpec;
 use crate::error::RecipeError;
 use crate::support::sessions::Sessions;

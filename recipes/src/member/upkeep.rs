@@ -9,7 +9,8 @@ use tokio::sync::oneshot;
 use znode::{Client, ErrorKind, Parents, SessionId};
 
 use super::maintain::Maintainer;
-use super::node_status::{NodeState, NodeStatus};
+use super::node_state::NodeState;
+use super::node_status::NodeStatus;
 use super::path_use::Handle;
 use super::removal::Removal;
 use crate::error::RecipeError;

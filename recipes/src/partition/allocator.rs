@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use znode::__private::{ClientInternals, ensure_parent};
 use znode::{Client, Parents, Stat, Watched};
 
-use super::admission::{Admission, SignatureNode};
+use super::agreement::{Agreement, SignatureNode};
 use super::assignment::{Division, Members};
 use super::state::SharedState;
 use crate::error::{LockError, RecipeError};
@@ -52,7 +52,7 @@ pub(super) struct MemberConfig {
     pub(super) node: String,
     /// The wait queue at the locks' parent node. The queue for each part's lock is below it.
     pub(super) locks: LockQueue,
-    pub(super) admission: Admission,
+    pub(super) agreement: Agreement,
     pub(super) settings: DivisionSettings,
     /// Whether the member requests the lock of a part again after a refusal.
     pub(super) is_supervised: bool,
@@ -127,7 +127,7 @@ impl Allocator {
         // Later members wait until a refused one has deleted its signature.
         let applying = {
             let (member, client) = (Arc::clone(member), locks.client.clone());
-            async move { member.admission.apply(&client, &member.id).await }
+            async move { member.agreement.join(&client, &member.id).await }
         };
         let signature = in_task(locks.client.runtime(), applying).await?;
 
@@ -218,7 +218,7 @@ impl Allocator {
         }
     }
 
-    /// Applies for admission again whenever another client deletes the member's signature, because
+    /// Joins the agreement again whenever another client deletes the member's signature, because
     /// members with other parts can then join.
     fn replace_deleted_signatures(
         &self,
@@ -233,7 +233,7 @@ impl Allocator {
                 let deleted = until_absent(&client, &path).await;
                 deleted.map_err(|error| RecipeError::client(&path, error))?;
 
-                let signature = member.admission.apply(&client, &member.id).await?;
+                let signature = member.agreement.join(&client, &member.id).await?;
                 signature.path().clone_into(&mut path);
                 shared.set_signature(signature);
             }

@@ -7,7 +7,7 @@
 //! - [`ShareEvents`] is the stream that yields each [`ShareEvent`].
 //! - [`ShareStates`] is the stream that yields each [`ShareState`].
 
-mod admission;
+mod agreement;
 mod allocator;
 mod assignment;
 mod events;

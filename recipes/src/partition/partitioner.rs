@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use znode::__private::ClientInternals;
 use znode::{Client, Supervisor};
 
-use super::admission::Admission;
+use super::agreement::Agreement;
 use super::allocator::{DivisionSettings, MemberConfig};
 use super::assignment::Division;
 use super::participation::Participation;
@@ -306,7 +306,7 @@ impl Partitioner {
             party: party.into(),
             node,
             locks: LockQueue { options, ..locks },
-            admission: Admission::new(&self.path, &self.parts, self.settings.division),
+            agreement: Agreement::new(&self.path, &self.parts, self.settings.division),
             settings: self.settings,
             is_supervised: sessions.is_supervised(),
         };

@@ -70,7 +70,7 @@ mod take;
 pub use acked::delivery::Delivery;
 pub use acked::handle::Queue;
 pub(crate) use acked::put_in::Put;
-pub(crate) use acked::room::{Admission, Room};
+pub(crate) use acked::room::{Reservation, Room};
 pub use item::Item;
 pub use sharded::ShardedQueue;
 pub use simple::SimpleQueue;

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use super::owners::is_owned;
 use crate::client::Client;
 use crate::client::internals::ClientInternals;
-use crate::io::shared::add_listener;
+use crate::io::shared::listeners::add_listener;
 use crate::types::mutex::Mutex;
 
 /// An orphan node that may exist. The session lists it until it is dropped.

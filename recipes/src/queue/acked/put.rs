@@ -126,8 +126,8 @@ impl SessionQueue {
             return commit(&self.paths, self.witnesses(), ops).await;
         }
         let queue = self.clone();
-        let put = |admission| async move {
-            let _admission = admission;
+        let put = |reservation| async move {
+            let _reservation = reservation;
             commit(&queue.paths, queue.witnesses(), ops).await
         };
         Box::pin(put_with_room(Room::new(&self.paths, self.capacity, items.len()), put)).await

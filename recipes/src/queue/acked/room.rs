@@ -17,7 +17,7 @@ use crate::support::in_task::{ScopedTask, in_task};
 
 /// Counts the items of a call against the capacity. Drop it when the call's transaction has its
 /// reply, or will not be sent any more.
-pub(crate) struct Admission {
+pub(crate) struct Reservation {
     gate: Arc<Gate>,
     ticket: u64,
     items: usize,
@@ -65,7 +65,7 @@ struct Waiter {
 /// calls.
 pub(super) async fn put_with_room<F>(
     room: Option<Room>,
-    put: impl FnOnce(Option<Admission>) -> F + Send + 'static,
+    put: impl FnOnce(Option<Reservation>) -> F + Send + 'static,
 ) -> Result<(), RecipeError>
 where
     F: Future<Output = Result<(), RecipeError>> + Send + 'static,
@@ -89,13 +89,13 @@ impl Room {
     }
 
     /// Waits until the queue has room for one item, and admits all of them.
-    pub(crate) async fn enter(&self) -> Result<Admission, RecipeError> {
+    pub(crate) async fn enter(&self) -> Result<Reservation, RecipeError> {
         let gate = self.paths.client.session_local::<Gates>().open(&self.paths, self.capacity);
         gate.enter(&self.paths, self.items).await
     }
 }
 
-impl Drop for Admission {
+impl Drop for Reservation {
     fn drop(&mut self) {
         let mut calls = self.gate.calls.lock();
         let waiter = calls.waiting.remove(&self.ticket);
@@ -135,15 +135,15 @@ impl Gate {
         self: Arc<Self>,
         paths: &QueuePaths,
         items: usize,
-    ) -> Result<Admission, RecipeError> {
+    ) -> Result<Reservation, RecipeError> {
         let (caller, admitted) = oneshot::channel();
         let ticket = self.calls.lock().push(Waiter { items, caller });
-        let admission = Admission { gate: Arc::clone(&self), ticket, items };
+        let reservation = Reservation { gate: Arc::clone(&self), ticket, items };
         self.wake();
 
         tokio::select! {
             biased;
-            Ok(result) = admitted => result.map(|()| admission),
+            Ok(result) = admitted => result.map(|()| reservation),
             // The runtime has ended, and with it the session.
             () = self.changed.closed() => {
                 Err(paths.failed(Error::new(ErrorKind::Closed, "exists", Outcome::NotSent)))

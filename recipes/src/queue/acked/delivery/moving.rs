@@ -70,10 +70,10 @@ impl Delivery {
         let room = put.room(Some(&self.paths.path));
 
         let runtime = self.paths.client.runtime().clone();
-        let moving = move |admission| {
+        let moving = move |reservation| {
             // From here on, dropping the future must not return the processed item to its queue.
             Uninterrupted::new(&runtime, async move {
-                let _admission = admission;
+                let _reservation = reservation;
                 self.move_to(&put).await?;
                 self.set_outcome(DeliveryOutcome::Acked);
                 Ok(())

@@ -1,4 +1,4 @@
-//! `Admission`: keeps a member out while members with other parts or another `Division` exist.
+//! `Agreement`: keeps a member out while members with other parts or another `Division` exist.
 //!
 //! Before a member joins the party, it creates a node with its [`Signature`] below `signatures`.
 //! That node stays until the member has left and dropped its last part, because the work on a part
@@ -17,9 +17,9 @@ use crate::error::RecipeError;
 use crate::node::owned_node::OwnedNode;
 use crate::support::retry::empty_if_no_node;
 
-/// How a member applies for admission, in each of its sessions.
+/// How a member makes sure that it agrees with the others, in each of its sessions.
 #[derive(Debug)]
-pub(super) struct Admission {
+pub(super) struct Agreement {
     /// The path of the partitioner.
     path: Arc<str>,
     /// The parent of the signatures' nodes.
@@ -51,7 +51,7 @@ impl SignatureNode {
     }
 }
 
-impl Admission {
+impl Agreement {
     pub(super) fn new(path: &Arc<str>, parts: &BTreeSet<Arc<str>>, division: Division) -> Self {
         Self {
             path: Arc::clone(path),
@@ -65,7 +65,7 @@ impl Admission {
     ///
     /// # Errors
     /// `Conflict` if an older member has another signature; the client's error.
-    pub(super) async fn apply(&self, client: &Client, id: &str) -> Result<OwnedNode, RecipeError> {
+    pub(super) async fn join(&self, client: &Client, id: &str) -> Result<OwnedNode, RecipeError> {
         let name = self.signature.node_name(&client.guid().replace('-', ""), id);
         let mut node = OwnedNode::new(client, znode::path::join(&self.parent, &name));
         let failed = |error| RecipeError::client(&self.parent, error);
