@@ -27,11 +27,11 @@ pub use crate::framework::transact::extension::{
 pub use crate::framework::witness::node::{MakeParent, Witness};
 pub use crate::framework::witness::proof::{Finding, Proof, ProofStep, Proved, write};
 pub use crate::hosts::connect_string::parse_connect_string;
-pub use crate::io::budget::{SpendBudget, yield_at_end, yield_on_error};
-pub use crate::io::cleanups::{Cleanup, Undoing};
-pub use crate::io::holders::Holder;
-pub use crate::io::last_step::SessionHold;
-pub use crate::io::metric::{Counted, Labels, Metric, PATHS_MAX, path_label};
+pub use crate::io::report::metric::{Counted, Labels, Metric, PATHS_MAX, path_label};
+pub use crate::io::rt::budget::{SpendBudget, yield_at_end, yield_on_error};
+pub use crate::io::shared::cleanups::{Cleanup, Undoing};
+pub use crate::io::shared::holders::Holder;
+pub use crate::io::shared::last_step::SessionHold;
 pub use crate::io::shared::listeners::add_listener;
 #[cfg(feature = "__tls")]
 pub use crate::io::tls::{
@@ -102,7 +102,7 @@ pub mod session {
 /// them.
 pub mod task {
     pub use crate::connect::hooks::{Hooks, replace_hooks};
-    pub use crate::io::task::{
+    pub use crate::io::rt::task::{
         AbortOnDrop, Elapsed, Runtime, SIMULATED_DOMAIN, VirtualClock, boxed_task,
         replace_wall_clock, wall_clock,
     };

@@ -86,19 +86,19 @@ const NEEDS_RUNTIME: [&str; 9] = [
 
 /// Files that implement `Client::runtime`, or whose futures run only in tasks of the client.
 const HAS_RUNTIME: [&str; 14] = [
-    "src/io/abort_on_drop.rs",
+    "src/io/rt/abort_on_drop.rs",
     "src/io/batching.rs",
-    "src/io/clock.rs",
-    "src/io/dial.rs",
-    "src/io/file_reads.rs",
-    "src/io/timer.rs",
-    "src/io/own_thread.rs",
-    "src/io/runtime.rs",
-    "src/io/probe.rs",
+    "src/io/rt/clock.rs",
+    "src/io/net/dial.rs",
+    "src/io/rt/file_reads.rs",
+    "src/io/rt/timer.rs",
+    "src/io/rt/own_thread.rs",
+    "src/io/rt/runtime.rs",
+    "src/io/net/probe.rs",
     "src/io/send_task.rs",
     "src/io/shared.rs",
-    "src/io/staggered.rs",
-    "src/io/tcp.rs",
+    "src/io/net/staggered.rs",
+    "src/io/net/tcp.rs",
     "src/io/tls/loader.rs",
 ];
 

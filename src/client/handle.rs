@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::Client;
-use crate::io::own_thread::Owner;
-use crate::io::runtime::Runtime;
+use crate::io::rt::own_thread::Owner;
+use crate::io::rt::runtime::Runtime;
 use crate::io::shared::Shared;
 
 /// State shared by the clients and watchers of a session. The session is closed when its last

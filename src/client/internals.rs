@@ -8,10 +8,10 @@ use tokio::time::Instant;
 
 use crate::client::Client;
 use crate::framework::guid::uuid;
-use crate::io::cleanups::Undoing;
-use crate::io::holders::Holder;
-use crate::io::last_step::SessionHold;
-use crate::io::task::Runtime;
+use crate::io::rt::task::Runtime;
+use crate::io::shared::cleanups::Undoing;
+use crate::io::shared::holders::Holder;
+use crate::io::shared::last_step::SessionHold;
 use crate::session::{Ending, contact_interval, report_delay, trust_period};
 use crate::types::acl::Acl;
 use crate::types::state::{StateChange, StateListener};

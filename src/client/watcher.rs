@@ -12,8 +12,8 @@ use tokio::sync::oneshot;
 
 use crate::client::handle::Handle;
 use crate::error::Error;
-use crate::io::budget::yield_at_end;
 use crate::io::event_queue::EventReceiver;
+use crate::io::rt::budget::yield_at_end;
 use crate::proto::ErrorCode;
 use crate::session::{Ending, WatcherId};
 use crate::types::event::{WatchUpdate, WatchedEvent};

@@ -17,11 +17,11 @@ use crate::error::Error;
 use crate::framework::retry::{Retries, RetryPolicy};
 use crate::hosts::client_addresses;
 use crate::hosts::connect_string::{HostPort, InvalidConnectString, Scheme, parse_connect_string};
-use crate::io::probe;
-use crate::io::staggered::first_success;
-use crate::io::task::{AbortOnDrop, Runtime};
-use crate::io::tcp::TcpConnector;
-use crate::io::transport::Connector;
+use crate::io::net::probe;
+use crate::io::net::staggered::first_success;
+use crate::io::net::tcp::TcpConnector;
+use crate::io::net::transport::Connector;
+use crate::io::rt::task::{AbortOnDrop, Runtime};
 use crate::supervisor::Supervisor;
 
 /// The shortest delay after a failed attempt to read the ensemble's configuration.

@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use crate::connect::options::ConnectOptions;
 use crate::error::ON_ERROR;
 use crate::hosts::connect_string::HostPort;
-use crate::io::task::WRAP_TASK;
+use crate::io::rt::task::WRAP_TASK;
 
 /// The functions of a simulation that clients on its thread call.
 #[derive(Debug, Clone, Copy)]

@@ -6,7 +6,7 @@ use super::retry_idempotent::{is_transient, transient_policy};
 use crate::client::Client;
 use crate::error::whole_call::may_have_changed;
 use crate::error::{Error, ErrorKind, Outcome};
-use crate::io::budget::yield_on_error;
+use crate::io::rt::budget::yield_on_error;
 use crate::ops::{Op, op_len};
 use crate::proto::Version;
 use crate::types::path;

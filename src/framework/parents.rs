@@ -13,7 +13,7 @@ use crate::client::internals::ClientInternals;
 use crate::client::reply::Reply;
 use crate::error::{Error, ErrorKind};
 use crate::framework::containers::with_container_mode;
-use crate::io::budget::yield_on_error;
+use crate::io::rt::budget::yield_on_error;
 use crate::ops::Created;
 use crate::proto::ErrorCode;
 use crate::types::acl::Acl;

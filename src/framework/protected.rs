@@ -12,7 +12,7 @@ use crate::client::Client;
 use crate::client::internals::ClientInternals;
 use crate::client::reply::Reply;
 use crate::error::{Error, ErrorKind, Outcome};
-use crate::io::budget::yield_on_error;
+use crate::io::rt::budget::yield_on_error;
 use crate::ops::Created;
 use crate::proto::{Stat, Zxid};
 use crate::types::create_mode::CreateMode;

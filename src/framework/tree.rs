@@ -13,7 +13,7 @@ pub use self::text::InvalidTree;
 use self::writer::Writer;
 use crate::client::Client;
 use crate::error::Error;
-use crate::io::budget::yield_on_error;
+use crate::io::rt::budget::yield_on_error;
 use crate::types::acl::Acl;
 use crate::types::path;
 

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use crate::client::Client;
 use crate::client::internals::ClientInternals;
-use crate::io::task::Runtime;
+use crate::io::rt::task::Runtime;
 use crate::types::mutex::Mutex;
 
 /// The number of turns at one node. A single turn would allow only one write in two round trips,

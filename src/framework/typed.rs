@@ -17,7 +17,7 @@ use super::watch_data::{NodeValue, Watched};
 use crate::client::Client;
 use crate::client::reply::Reply;
 use crate::error::Error;
-use crate::io::budget::yield_at_end;
+use crate::io::rt::budget::yield_at_end;
 use crate::ops::Created;
 use crate::proto::{Stat, Version};
 use crate::types::create_mode::CreateMode;

@@ -18,7 +18,7 @@ use super::retry_idempotent::is_transient;
 use crate::client::Client;
 use crate::client::reply::Reply;
 use crate::error::Error;
-use crate::io::budget::next_or_yield;
+use crate::io::rt::budget::next_or_yield;
 use crate::proto::Stat;
 
 /// The maximum number of requests that a walk has pending: the children of 256 nodes, and the

@@ -22,7 +22,7 @@ use crate::client::Client;
 use crate::client::reply::Reply;
 use crate::client::watcher::OneshotWatcher;
 use crate::error::{Error, ErrorKind};
-use crate::io::budget::next_or_yield;
+use crate::io::rt::budget::next_or_yield;
 use crate::proto::Stat;
 
 /// The value of a node at one moment, or `Missing` if the node did not exist; see

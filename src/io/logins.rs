@@ -4,7 +4,7 @@ use std::future::Future;
 use std::io;
 use std::pin::Pin;
 
-use super::threads::Threads;
+use super::rt::threads::Threads;
 use crate::sasl::SaslError;
 use crate::session::{SaslResult, SaslWork};
 

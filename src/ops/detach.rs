@@ -9,7 +9,7 @@ use crate::client::internals::ClientInternals;
 use crate::client::session_ticket::SessionTicket;
 use crate::error::{Error, ErrorKind, with_advice};
 use crate::framework::sweeper::Unswept;
-use crate::io::budget::yield_on_error;
+use crate::io::rt::budget::yield_on_error;
 use crate::session::Ending;
 use crate::types::state::State;
 

@@ -8,8 +8,8 @@ use crate::client::Client;
 use crate::client::internals::ClientInternals;
 use crate::connect::options::ConnectOptions;
 use crate::error::Error;
-use crate::io::budget::SpendBudget;
-use crate::io::cleanups::Undoings;
+use crate::io::rt::budget::SpendBudget;
+use crate::io::shared::cleanups::Undoings;
 use crate::proto::SessionId;
 use crate::session::Ending;
 

@@ -5,7 +5,7 @@
 //! leader. So the session sends that word on a second connection: first to its own server, and then
 //! to the others. If none of them leads, none could serve the session either.
 //!
-//! `io/liveness_probes.rs` runs these probes. The search probes of `rebalance.rs` are unrelated:
+//! `io/net/liveness_probes.rs` runs these probes. The search probes of `rebalance.rs` are unrelated:
 //! they look for a better server while the current one works.
 
 use std::time::Duration;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 
-use crate::io::runtime::Runtime;
+use crate::io::rt::runtime::Runtime;
 use crate::types::mutex::Mutex;
 
 /// Resolves when a deletion has ended.

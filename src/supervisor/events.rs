@@ -9,8 +9,8 @@ use futures::{Stream, StreamExt};
 #[cfg(doc)]
 use super::Supervisor;
 use crate::error::Error;
-use crate::io::budget::yield_at_end;
 use crate::io::event_queue::EventReceiver;
+use crate::io::rt::budget::yield_at_end;
 use crate::proto::{SessionId, Zxid};
 use crate::types::state::State;
 

@@ -4,7 +4,7 @@ use std::pin::pin;
 
 use super::Supervisor;
 use crate::client::Client;
-use crate::io::budget::SpendBudget;
+use crate::io::rt::budget::SpendBudget;
 use crate::types::state::State;
 
 /// One session of a [`Supervisor`]: the client and the generation; see [`Supervisor::session`].

@@ -17,9 +17,9 @@ use crate::client::reply::Reply;
 use crate::error::Error;
 use crate::error::tls::TlsError;
 use crate::hosts::connect_string::{ConnectString, HostPort, Scheme};
+use crate::io::net::transport::{Connecting, Connector, Resolving};
 #[cfg(feature = "__tls")]
 use crate::io::tls::TlsConnector;
-use crate::io::transport::{Connecting, Connector, Resolving};
 
 /// A client that connects in the background. Its requests are queued until it has a session.
 #[derive(Debug)]

@@ -18,16 +18,16 @@ use crate::error::tls::TlsError;
 use crate::framework::Parents;
 use crate::hosts::connect_string::{ConnectString, HostPort, Scheme, parse_connect_string};
 use crate::hosts::{HostProvider, NearestFirst, ShuffledRing};
-use crate::io::budget::yield_on_error;
+use crate::io::net::tcp::TcpConnector;
+use crate::io::net::transport::Connector;
 use crate::io::reconnect_jitter::ReconnectJitter;
-use crate::io::runtime::Runtime;
+use crate::io::rt::budget::yield_on_error;
+use crate::io::rt::runtime::Runtime;
+use crate::io::rt::task::SIMULATED_DOMAIN;
 use crate::io::send_task::SendTask;
 use crate::io::shared::Shared;
-use crate::io::task::SIMULATED_DOMAIN;
-use crate::io::tcp::TcpConnector;
 #[cfg(feature = "__tls")]
 use crate::io::tls::TlsConnector;
-use crate::io::transport::Connector;
 use crate::ops::identities::Identities;
 use crate::proto::SessionId;
 use crate::session::{Config, Ending, Pacer, Sasl};
@@ -356,7 +356,7 @@ pub async fn server_status(options: &ConnectOptions, host: &HostPort) -> std::io
     options.origin.check()?;
     let runtime = options.choose_runtime().map_err(std::io::Error::other)?;
     let connector = options.secured_connector(&runtime).await.map_err(std::io::Error::other)?;
-    let reply = crate::io::probe::ask(connector.connect(host)).await?;
+    let reply = crate::io::net::probe::ask(connector.connect(host)).await?;
     Ok(String::from_utf8_lossy(&reply).into_owned())
 }
 

@@ -28,13 +28,13 @@ use crate::client::session_ticket::SessionTicket;
 use crate::connect::config::Origin;
 use crate::hosts::HostProvider;
 use crate::hosts::connect_string::HostPort;
-use crate::io::lookups::UsedAddresses;
-use crate::io::runtime::Runtime;
+use crate::io::net::lookups::UsedAddresses;
+use crate::io::net::transport::Connector;
+use crate::io::report::warnings::Warnings;
+use crate::io::rt::runtime::Runtime;
 use crate::io::session_file::SessionFile;
 #[cfg(feature = "__tls")]
 use crate::io::tls::TlsOptions;
-use crate::io::transport::Connector;
-use crate::io::warnings::Warnings;
 use crate::sasl::SaslMechanism;
 use crate::session::{History, Limits};
 use crate::tap::WireTap;

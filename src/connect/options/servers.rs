@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{ConnectOptions, Hosts};
 use crate::hosts::HostProvider;
 use crate::hosts::connect_string::HostPort;
-use crate::io::transport::Connector;
+use crate::io::net::transport::Connector;
 
 impl ConnectOptions {
     /// Sets whether the client also connects to a read-only server if it finds no other server. By

@@ -7,7 +7,7 @@ use futures::FutureExt;
 
 use super::*;
 use crate::io::event_queue::EVENTS_MAX;
-use crate::io::tcp::TcpConnector;
+use crate::io::net::tcp::TcpConnector;
 use crate::types::path::Path;
 
 fn read<T>(mut events: EventReceiver<T>) -> Vec<T> {

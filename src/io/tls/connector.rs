@@ -13,10 +13,10 @@ use super::options::TlsOptions;
 use super::stream::TlsStream;
 use crate::error::tls::{TlsError, TlsFault};
 use crate::hosts::connect_string::{HostPort, Scheme};
-use crate::io::accepted;
-use crate::io::runtime::Runtime;
-use crate::io::tcp::TcpConnector;
-use crate::io::transport::{Connecting, Connector, Resolving, Transport};
+use crate::io::net::accepted;
+use crate::io::net::tcp::TcpConnector;
+use crate::io::net::transport::{Connecting, Connector, Resolving, Transport};
+use crate::io::rt::runtime::Runtime;
 
 /// A [`Connector`] that uses TLS for `tls://` servers, and plain text for `tcp://` servers.
 ///

@@ -20,7 +20,7 @@ use super::settings::Settings;
 use super::trust::Trust;
 use super::verifier::{TrustAnyServer, Verifier};
 use crate::error::tls::{TlsError, TlsFault};
-use crate::io::file_reads::read_files;
+use crate::io::rt::file_reads::read_files;
 use crate::types::mutex::Mutex;
 
 /// How long a connection waits while another one reads the files. After that, the disk probably

@@ -11,7 +11,7 @@ use tokio_rustls::client;
 
 use super::connection_error::explain_tls_error;
 use crate::hosts::connect_string::HostPort;
-use crate::io::transport::Transport;
+use crate::io::net::transport::Transport;
 
 /// An encrypted stream. With TLS 1.3, a server can refuse the client's certificate after the
 /// handshake. So a later read can also fail with a TLS error.
