@@ -105,9 +105,9 @@ mod tests {
     #[test]
     fn links_to_pages_lead_to_their_modules() {
         for (page, target, expected) in [
-            ("README.md", "docs/zoo-cfg.md", "crate::manual::zoo_cfg"),
+            ("README.md", "docs/busy-locks.md", "crate::manual::busy_locks"),
             ("README.md", "CHANGELOG.md", "crate::manual::changelog"),
-            ("docs/tls.md", "zoo-cfg.md#tls", "crate::manual::zoo_cfg#tls"),
+            ("docs/tls.md", "first-steps.md#nodes", "crate::manual::first_steps#nodes"),
             ("docs/tls.md", "../README.md#limits", "crate::manual#limits"),
             ("docs/recipes.md", "#settings", "crate::manual::recipes#settings-1"),
             ("docs/tls.md", "https://example.org/a.md#help", "https://example.org/a.md#help"),

@@ -173,7 +173,7 @@ async fn scrape(server: &TestingServer) -> BTreeMap<String, bool> {
 
 #[tokio::test]
 async fn manual_lists_exactly_the_figures_that_are_always_zero() {
-    let page = include_str!("../../docs/differences.md");
+    let page = include_str!("../../testing-server/docs/differences.md");
     let (_, section) = page.split_once("### Metrics that are always 0").unwrap();
     let rows = section.split("\n#").next().unwrap().lines().filter(|line| line.starts_with('|'));
     let listed: BTreeSet<&str> = rows.flat_map(|row| row.split('`').skip(1).step_by(2)).collect();

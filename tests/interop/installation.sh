@@ -68,7 +68,7 @@ from_packed_crates() {
         # With the times of the archive, Cargo could take new sources for those of the last run.
         tar -x --touch -f "$archives/package/$package-$VERSION.crate" -C "$FOLDER"
     done
-    dead_links "$FOLDER"/*/README.md
+    dead_links "$FOLDER"/*/README.md "$FOLDER/znode-testing-$VERSION"/docs/*.md
 
     mkdir "$FOLDER/.cargo"
     for package in "${PACKAGES[@]}"; do

@@ -14,7 +14,7 @@ const TUTORIAL: [&str; 5] = ["first-steps", "locks", "leaders", "testing", "prod
 /// a topic; `CONTRIBUTING.md` says where a caveat goes.
 const TUTORIAL_WORDS_MAX: usize = 4_000;
 
-/// The pages outside of `docs/`.
+/// The pages that are in no directory `docs/`.
 const OTHER_PAGES: [&str; 10] = [
     "ARCHITECTURE.md",
     "BENCHMARKS.md",
@@ -62,8 +62,13 @@ fn manual() -> Vec<Page> {
     files("docs", "md")
 }
 
+/// The pages about the server program, which are packed with `znode-testing`.
+fn server_pages() -> Vec<Page> {
+    files("testing-server/docs", "md")
+}
+
 fn all_pages() -> Vec<Page> {
-    manual().into_iter().chain(OTHER_PAGES.map(page)).collect()
+    manual().into_iter().chain(server_pages()).chain(OTHER_PAGES.map(page)).collect()
 }
 
 /// Returns the text without its code blocks.
@@ -273,6 +278,16 @@ fn readme_is_short_and_links_to_every_page() {
     }
 }
 
+/// The README is packed with the client, which lacks these pages. So it cannot link to them itself.
+#[test]
+fn readme_leads_to_every_page_of_the_server() {
+    assert!(page("README.md").text.contains("(docs/test-servers.md#the-server-as-a-program)"));
+    let list = page("docs/test-servers.md").text;
+    for Page { name, .. } in server_pages() {
+        assert!(list.contains(&format!("(../{name})")), "test-servers.md has no link to {name}");
+    }
+}
+
 /// `.ci/run` calls the README's first test command. A quicker one in its place would leave most tests
 /// out, and the step would still pass.
 #[test]
@@ -316,21 +331,21 @@ fn aliases_of_locks_and_elections_agree_with_the_guides() {
 /// of their own: they are the keys for clients with another prefix.
 #[test]
 fn the_manual_explains_every_setting_of_a_zoo_cfg() {
-    let shown = page("docs/zoo-cfg.md").text;
+    let shown = page("testing-server/docs/zoo-cfg.md").text;
     let keys = page("testing-server/src/config/keys.txt").text;
     let keys = keys.lines().filter(|line| !line.starts_with('#'));
     for key in keys.filter_map(|line| line.split(' ').next()) {
         let numbered = key.strip_suffix(".1").map(|family| format!("{family}.N"));
         let names = [numbered.unwrap_or_else(|| key.to_owned()), key.replace("ssl.quorum", "ssl")];
         let is_shown = names.iter().any(|name| shown.contains(&format!("`{name}`")));
-        assert!(is_shown, "docs/zoo-cfg.md does not explain {key}");
+        assert!(is_shown, "testing-server/docs/zoo-cfg.md does not explain {key}");
     }
 }
 
 /// The table lists values of `zoo.cfg` that the server refuses.
 #[test]
 fn table_of_refused_values_in_the_manual_is_correct() {
-    for row in rows(&page("docs/zoo-cfg.md"), "Refused values") {
+    for row in rows(&page("testing-server/docs/zoo-cfg.md"), "Refused values") {
         let allowed = row[1].trim_matches('`');
         for key in row[0].split('`').skip(1).step_by(2) {
             let parse = |value: &str| {
@@ -350,7 +365,7 @@ fn table_of_refused_values_in_the_manual_is_correct() {
 #[test]
 fn log_messages_in_the_manual_are_those_of_the_code() {
     for (name, section, folders) in [
-        ("docs/znode-server.md", "Log messages", &["testing-server/src"][..]),
+        ("testing-server/docs/znode-server.md", "Log messages", &["testing-server/src"][..]),
         ("docs/logs.md", "Messages of a program", &["src", "recipes/src"]),
         ("docs/logs.md", "A recovery", &["src", "recipes/src"]),
     ] {

@@ -17,7 +17,7 @@
 //! seeds and of pipelines. At a scale above 1, each seed also has five times as many actions.
 //!
 //! Requests with known differences are never sent, or the differences are masked.
-//! `docs/differences.md` describes them for users. These are left out:
+//! `testing-server/docs/differences.md` describes them for users. These are left out:
 //!
 //! - `createSession` (-10) from a client: Apache accepts it, and we refuse it.
 //! - `createTTL` (21) with a mode without a time to live, and a time below zero: it ends Apache's
