@@ -106,9 +106,9 @@ impl Client {
     /// [`next_value`](Watched::next_value) returns [`NodeValue::Missing`].
     ///
     /// If the node changes several times in a short time, the stream can skip the values in
-    /// between, but it always yields the newest value. The `mzxid` of each value differs from that
-    /// of the previous value. If the `czxid` differs, too, the node was deleted and recreated in
-    /// the meantime.
+    /// between. It yields the newest value, as long as the session may read the node. The `mzxid` of
+    /// each value differs from that of the previous value. If the `czxid` differs, too, the node was
+    /// deleted and recreated in the meantime.
     ///
     /// The stream continues after lost connections, and then reads the node again only if it has
     /// changed. Servers send no events about a node to a session that has no permission to read the

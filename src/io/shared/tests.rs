@@ -1,12 +1,16 @@
 //! Tests of the state that the handles of a session share.
 
 use std::cell::Cell;
-use std::task::{Context, Wake};
+use std::task::{Context, Wake, Waker};
 
 use futures::FutureExt;
 
+use futures::StreamExt;
+
+use super::listeners::add_listener;
 use super::*;
 use crate::io::event_queue::EVENTS_MAX;
+use crate::io::event_queue::EventReceiver;
 use crate::io::net::tcp::TcpConnector;
 use crate::types::path::Path;
 

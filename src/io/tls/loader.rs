@@ -311,7 +311,7 @@ mod tests {
         // rustls shows the verifier of a configuration only in its `Debug` output.
         let trusts_any_server = |options: TlsOptions| {
             let loader = Loader::new(&options).unwrap();
-            format!("{:?}", loader.current().config).contains("TrustAnyServer")
+            format!("{:?}", loader.current.lock().config).contains("TrustAnyServer")
         };
         assert!(!trusts_any_server(TlsOptions::new()));
         assert!(trusts_any_server(TlsOptions::new().dangerous_trust_any_server()));

@@ -3,7 +3,7 @@
 
 use znode::__private::{Proved, Witness};
 use znode::proto::OpCode;
-use znode::{Acl, CreateMode, ErrorKind, Outcome, Perms, Version, Zxid};
+use znode::{Acl, CreateMode, ErrorKind, Outcome, Perms, Version};
 use znode_testing::TestingServer;
 use znode_tests::support::{Wire, connect_wired, soon};
 

@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
+use znode::__private::ClientInternals;
 use znode::ConnectOptions;
 use znode::proto::OpCode;
 use znode_recipes::Queue;
@@ -50,7 +51,7 @@ async fn ack_backs_off_while_the_server_is_overloaded() {
     let delivery = queue.take().await.unwrap();
 
     wire.throttle_next(OpCode::Multi, 3);
-    let start = Instant::now();
+    let start = client.runtime().now();
     delivery.ack().await.unwrap();
     assert!(start.elapsed() >= THREE_BACKOFFS, "{:?}", start.elapsed());
 }
@@ -63,7 +64,7 @@ async fn put_backs_off_while_the_server_is_overloaded() {
     queue.put("first").await.unwrap();
 
     wire.throttle_next(OpCode::Multi, 3);
-    let start = Instant::now();
+    let start = client.runtime().now();
     queue.put("second").await.unwrap();
     assert!(start.elapsed() >= THREE_BACKOFFS, "{:?}", start.elapsed());
 }
