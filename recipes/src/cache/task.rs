@@ -3,6 +3,7 @@
 
 use std::convert::Infallible;
 use std::future::pending;
+use std::mem::DropGuard;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,10 +27,12 @@ use crate::support::sessions::Sessions;
 
 /// Keeps the copies of a cache up to date, until the cache ends.
 pub(super) fn follow(shared: Arc<Shared>, sessions: Sessions) -> impl Future<Output = ()> + Send {
-    // Created outside the future, so that it is dropped even if the task never runs.
-    let guard = EndOnDrop(shared);
+    // Ends the cache if the runtime has stopped or the task has panicked. The guard is created
+    // outside the future, so that it is dropped even if the task never runs.
+    let guard =
+        DropGuard::new(shared, |shared| shared.end(RecipeError::task_dropped(&shared.path)));
     async move {
-        let shared = &guard.0;
+        let shared = &*guard;
         let error = follow_sessions(shared, sessions).await;
         log_end(shared, &error);
         shared.report_end();
@@ -53,17 +56,6 @@ fn log_end(shared: &Shared, error: &RecipeError) {
             %error,
             "the cache has ended, and returns only the nodes that it has read before"
         );
-    }
-}
-
-/// Ends the cache when this value is dropped, because the runtime has stopped or the task has
-/// panicked.
-struct EndOnDrop(Arc<Shared>);
-
-impl Drop for EndOnDrop {
-    fn drop(&mut self) {
-        let Self(shared) = self;
-        shared.end(RecipeError::task_dropped(&shared.path));
     }
 }
 

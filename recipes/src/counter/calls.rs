@@ -8,7 +8,7 @@
 //! thread.
 
 use std::collections::VecDeque;
-use std::mem;
+use std::mem::{self, DropGuard};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -67,9 +67,6 @@ pub(super) struct ClosureRuns {
     begun: AtomicUsize,
     ended: AtomicUsize,
 }
-
-/// Counts the end of a run when it is dropped, also after a panic.
-pub(super) struct ClosureRun<'a>(&'a ClosureRuns);
 
 /// The data before and after a change.
 #[derive(Debug)]
@@ -161,9 +158,12 @@ impl Change {
 }
 
 impl ClosureRuns {
-    pub(super) fn begin(&self) -> ClosureRun<'_> {
+    /// Counts a run. Its end is counted when the result is dropped, also after a panic.
+    pub(super) fn begin(&self) -> impl Drop {
         self.begun.fetch_add(1, Ordering::SeqCst);
-        ClosureRun(self)
+        DropGuard::new(&self.ended, |ended| {
+            ended.fetch_add(1, Ordering::SeqCst);
+        })
     }
 
     /// Waits until a whole `period` has passed in which no closure has run.
@@ -175,12 +175,6 @@ impl ClosureRuns {
                 return;
             }
         }
-    }
-}
-
-impl Drop for ClosureRun<'_> {
-    fn drop(&mut self) {
-        self.0.ended.fetch_add(1, Ordering::SeqCst);
     }
 }
 

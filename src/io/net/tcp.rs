@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::io::{self, Read, Write};
+use std::mem::DropGuard;
 use std::net::{Shutdown, SocketAddr};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -69,15 +70,8 @@ thread_local! {
 /// runtime. The setting belongs to the thread, because the socket may lie beneath TLS, or beneath
 /// a transport of the user's.
 pub(in crate::io) fn without_runtime<T>(timeout: Duration, work: impl FnOnce() -> T) -> T {
-    struct Restore(Option<Instant>);
-    impl Drop for Restore {
-        fn drop(&mut self) {
-            BLOCK_UNTIL.set(self.0);
-        }
-    }
-
     let previous = BLOCK_UNTIL.replace(Some(real_time() + timeout));
-    let _restore = Restore(previous);
+    let _restore = DropGuard::new(previous, |previous| BLOCK_UNTIL.set(previous));
     work()
 }
 

@@ -59,13 +59,6 @@ enum State<T> {
     Ended,
 }
 
-/// Ends a poll when it is dropped, also after a panic.
-struct PollGuard<'a, T> {
-    slot: &'a Slot<T>,
-    /// The state of the slot after the poll.
-    next_state: State<T>,
-}
-
 impl<T: Send + 'static> AbortOnDrop<T> {
     pub(in crate::io) fn spawn(
         runtime: &Handle,
@@ -156,23 +149,20 @@ impl<T> fmt::Debug for AbortOnDrop<T> {
 
 impl<T> Slot<T> {
     fn poll(&self, cx: &mut Context<'_>) -> Poll<T> {
-        let mut guard = PollGuard { slot: self, next_state: State::Ended };
+        // The guard ends the poll, also after a panic.
+        let mut next_state = mem::DropGuard::new(State::Ended, |mut next_state| {
+            mem::swap(&mut *self.state.lock(), &mut next_state);
+            self.poll_ended.notify_all();
+        });
         let state = mem::replace(&mut *self.state.lock(), State::Polling);
         // Without a future, the task was aborted, and tokio ends it after this poll.
         let State::Idle(mut future) = state else { return Poll::Pending };
 
         let polled = future.as_mut().poll(cx);
         if polled.is_pending() {
-            guard.next_state = State::Idle(future);
+            *next_state = State::Idle(future);
         }
         polled
-    }
-}
-
-impl<T> Drop for PollGuard<'_, T> {
-    fn drop(&mut self) {
-        mem::swap(&mut *self.slot.state.lock(), &mut self.next_state);
-        self.slot.poll_ended.notify_all();
     }
 }
 

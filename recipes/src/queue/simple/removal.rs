@@ -2,6 +2,7 @@
 //!
 //! The item returns under its old name, and so to its old place.
 
+use std::mem::DropGuard;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -32,12 +33,6 @@ struct UnprovenRemoval<'a> {
     removal: &'a Removal<'a>,
     /// `None` once the reply has arrived.
     reply: Option<Reply<Vec<OpResult>>>,
-}
-
-/// Reports an item as possibly lost if the runtime ends before the task that puts it back.
-struct ReportOnDrop {
-    path: String,
-    on_failure: Option<OnFailedUndo>,
 }
 
 impl Removal<'_> {
@@ -108,7 +103,15 @@ impl Drop for UnprovenRemoval<'_> {
         let client = removal.client.for_background();
         let (ops, on_failure) = removal.undo(removal.data.clone());
         let path = removal.path.to_owned();
-        let mut report = ReportOnDrop { path, on_failure: Some(on_failure) };
+        let report = move |put_back: Result<(), Error>| {
+            if let Err(error) = put_back {
+                on_failure(RecipeError::client(&path, error));
+            }
+        };
+        // The item may be lost if the runtime ends before the task that puts it back.
+        let report_on_drop = DropGuard::new(report, |report| {
+            report(Err(Error::new(ErrorKind::Closed, "multi", Outcome::Unknown)));
+        });
         let undoing = client.begin_undo();
 
         removal.client.runtime().spawn(async move {
@@ -117,26 +120,10 @@ impl Drop for UnprovenRemoval<'_> {
                 Err(error) if error.outcome() == Outcome::Unknown => Err(error),
                 Err(_) => Ok(()),
             };
-            report.finish(put_back);
+            let report = DropGuard::dismiss(report_on_drop);
+            report(put_back);
             drop(undoing);
         });
-    }
-}
-
-impl ReportOnDrop {
-    /// Only the first call has an effect.
-    fn finish(&mut self, put_back: Result<(), Error>) {
-        if let Some(on_failure) = self.on_failure.take()
-            && let Err(error) = put_back
-        {
-            on_failure(RecipeError::client(&self.path, error));
-        }
-    }
-}
-
-impl Drop for ReportOnDrop {
-    fn drop(&mut self) {
-        self.finish(Err(Error::new(ErrorKind::Closed, "multi", Outcome::Unknown)));
     }
 }
 

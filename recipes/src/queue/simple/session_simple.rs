@@ -1,5 +1,6 @@
 //! A queue without acknowledgements in one session.
 
+use std::mem::DropGuard;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -41,10 +42,6 @@ pub(crate) struct SessionSimpleQueue {
     /// Shared with the states of the other sessions.
     unreturned: Arc<Unreturned>,
 }
-
-/// Makes a consumer list the items again if the removal of an item is dropped or fails. The item
-/// may still be the first one.
-struct RelistOnDrop<'a>(Option<&'a Consumer>);
 
 impl SessionSimpleQueue {
     pub(super) fn new(client: &Client, path: impl Into<String>) -> Self {
@@ -103,9 +100,10 @@ impl SessionSimpleQueue {
             };
             let Some(candidate) = found else { return Ok(None) };
 
-            let mut relist = RelistOnDrop(Some(&self.consumer));
+            // If the removal is dropped or fails, the item may still be the first one.
+            let relist = DropGuard::new((), |()| self.consumer.forget_list());
             let removed = claiming.during(self.remove(&candidate)).await?;
-            relist.disarm();
+            DropGuard::dismiss(relist);
 
             if removed.is_some() {
                 self.consumer.record_win(call.had_other_waiters());
@@ -253,21 +251,6 @@ impl SessionState for SessionSimpleQueue {
     fn in_session(&self, client: &Client) -> Self {
         let paths = QueuePaths { client: client.clone(), ..self.paths.clone() };
         Self { unreturned: Arc::clone(&self.unreturned), ..Self::from_paths(paths, self.parents) }
-    }
-}
-
-impl RelistOnDrop<'_> {
-    /// Keeps the consumer's list, because the result of the removal is known.
-    fn disarm(&mut self) {
-        self.0 = None;
-    }
-}
-
-impl Drop for RelistOnDrop<'_> {
-    fn drop(&mut self) {
-        if let Some(consumer) = self.0 {
-            consumer.forget_list();
-        }
     }
 }
 
