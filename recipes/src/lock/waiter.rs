@@ -1,6 +1,5 @@
 //! The wait of one queue node: first in its session's line, and then for the nodes ahead of it.
 
-use std::future::pending;
 use std::ops::ControlFlow::{Break, Continue};
 use std::pin::pin;
 use std::slice;
@@ -23,7 +22,7 @@ use crate::node::Mode;
 use crate::node::queue_node::QueueNode;
 use crate::node::sequence::{ContenderNode, QueuePosition};
 use crate::support::in_task::in_task;
-use crate::support::runtime::Runtime;
+use crate::support::runtime::sleep_until;
 use crate::support::telemetry::SlowAcquireWarning;
 
 /// A queue node that was just created, with what its wait needs.
@@ -418,12 +417,4 @@ async fn until_blocked(client: &Client, ticket: &Ticket) -> Result<(), Error> {
         gone = Some(Blocker::Writer(writer));
     }
     Ok(())
-}
-
-/// Waits until `deadline`, or forever if there is none.
-async fn sleep_until(runtime: &Runtime, deadline: Option<Instant>) {
-    match deadline {
-        Some(deadline) => runtime.sleep_until(deadline).await,
-        None => pending().await,
-    }
 }

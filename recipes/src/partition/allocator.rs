@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::convert::Infallible;
-use std::future::pending;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +27,7 @@ use crate::member::{NodeSpec, NodeState, NodeStates, PersistentNode};
 use crate::node::until_absent;
 use crate::support::in_task::in_task;
 use crate::support::interruption::Refusals;
-use crate::support::runtime::{AbortOnDrop, task_result};
+use crate::support::runtime::{AbortOnDrop, sleep_until, task_result};
 use crate::support::sessions::{SessionError, Sessions};
 
 /// After this many settling times, the parts are divided even if the member list still changes.
@@ -190,12 +189,7 @@ impl Allocator {
 
             let deadline = self.pending_members.as_ref().and_then(|members| members.deadline);
             let runtime = self.locks.client.runtime().clone();
-            let members_settled = async {
-                match deadline {
-                    Some(deadline) => runtime.sleep_until(deadline).await,
-                    None => pending().await,
-                }
-            };
+            let members_settled = sleep_until(&runtime, deadline);
 
             let result = tokio::select! {
                 biased;

@@ -2,6 +2,7 @@
 //! [`Runtime`] of the client, so that a recipe works on any thread. A simulation replaces the wall
 //! clock.
 
+use std::future::pending;
 use std::panic::resume_unwind;
 use std::time::UNIX_EPOCH;
 
@@ -21,6 +22,14 @@ pub(crate) fn now() -> Instant {
 pub(crate) fn wall_clock_ms() -> i64 {
     let since_epoch = wall_clock().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX)
+}
+
+/// Waits until `deadline`, or forever if there is none.
+pub(crate) async fn sleep_until(runtime: &Runtime, deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => runtime.sleep_until(deadline).await,
+        None => pending().await,
+    }
 }
 
 /// Returns the result of a task that has ended, or `None` if the task was aborted or its runtime
