@@ -196,7 +196,8 @@ impl Store {
                 // The index may have been recreated, so the other trees may be in use, too.
                 Ok(Committed::NoWitness) => return,
                 Ok(Committed::Replied(_) | Committed::ReplyLost) => {}
-                Err(error) if is_missing(&error) => {}
+                // Another client has deleted the tree, or a part of it.
+                Err(error) if error.is_caused_by(ErrorKind::NoNode) => {}
                 Err(error) => tracing::warn!(
                     session_id = %self.client.session_id(),
                     path = root,
@@ -252,9 +253,4 @@ impl Store {
 fn parse_tree_name(name: &str) -> Option<u64> {
     let content: u64 = name.parse().ok()?;
     (content.to_string() == name).then_some(content)
-}
-
-/// Returns whether a tree cannot be deleted because another client has deleted it, or a part of it.
-fn is_missing(error: &RecipeError) -> bool {
-    error.client_error().is_some_and(|error| error.kind() == ErrorKind::NoNode)
 }

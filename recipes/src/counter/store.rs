@@ -192,11 +192,7 @@ impl Store {
             Ok(Committed::Replied(results)) => stat_of(&results),
             Ok(Committed::ReplyLost) => None,
             Ok(Committed::NoWitness) => return Ok(None),
-            Err(error)
-                if error.client_error().map(znode::Error::kind) == Some(ErrorKind::NoNode) =>
-            {
-                return Ok(None);
-            }
+            Err(error) if error.is_caused_by(ErrorKind::NoNode) => return Ok(None),
             Err(error) => return Err(error),
         };
 

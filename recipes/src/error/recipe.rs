@@ -185,7 +185,12 @@ impl RecipeError {
     /// Returns whether the application itself has ended the session: it has closed or detached the
     /// client, or ended its runtime. That needs no warning.
     pub(crate) fn is_client_closed(&self) -> bool {
-        self.client_error().is_some_and(|error| error.kind() == ErrorKind::Closed)
+        self.is_caused_by(ErrorKind::Closed)
+    }
+
+    /// Returns whether the cause is an error of the client with this kind.
+    pub(crate) fn is_caused_by(&self, kind: ErrorKind) -> bool {
+        self.client_error().is_some_and(|error| error.kind() == kind)
     }
 
     pub(super) fn closest_io_kind(&self) -> io::ErrorKind {

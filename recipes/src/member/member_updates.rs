@@ -153,7 +153,7 @@ impl MemberWatcher {
             Ok(_) => self.stop_caching(None),
             Err(error) => {
                 // Each further attempt in this session would close the connection again.
-                if error.client_error().map(Error::kind) == Some(ErrorKind::Unimplemented) {
+                if error.is_caused_by(ErrorKind::Unimplemented) {
                     lacks_watches.0.store(true, Ordering::Relaxed);
                 }
                 self.stop_caching(Some(error))

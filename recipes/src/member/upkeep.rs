@@ -224,7 +224,7 @@ impl Upkeep {
 
             // The maintainer returns this error only after several writes have each broken the
             // connection. The server may be refusing the data in this way.
-            if error.client_error().map(znode::Error::kind) == Some(ErrorKind::ConnectionLoss) {
+            if error.is_caused_by(ErrorKind::ConnectionLoss) {
                 self.refusals.mark_disruptive();
             }
             tokio::select! {

@@ -108,7 +108,7 @@ impl StoredQueue {
         };
 
         let stored = match Self::list(client, path, None).await {
-            Err(error) if is_no_node(&error) => {
+            Err(error) if error.is_caused_by(ErrorKind::NoNode) => {
                 let paths = QueuePaths::with_default_claims(client, path.to_owned(), order);
                 Self::new(paths.clone(), vec![(paths, Vec::new())])
             }
@@ -207,10 +207,6 @@ async fn exists(paths: &QueuePaths, path: &str) -> Result<bool, RecipeError> {
 async fn list_children(paths: &QueuePaths) -> Result<Vec<String>, RecipeError> {
     let names = paths.client.retry_idempotent(|| paths.client.get_children(&paths.path)).await;
     names.map_err(|error| paths.failed(error))
-}
-
-fn is_no_node(error: &RecipeError) -> bool {
-    error.client_error().is_some_and(|error| error.kind() == ErrorKind::NoNode)
 }
 
 /// Returns the paths of the shards among the children of a queue, sorted by name.

@@ -154,6 +154,5 @@ impl Delivery {
 }
 
 fn is_conflict(error: &RecipeError) -> bool {
-    error.kind() == RecipeErrorKind::Conflict
-        || error.client_error().is_some_and(|error| error.kind() == ErrorKind::Conflict)
+    error.kind() == RecipeErrorKind::Conflict || error.is_caused_by(ErrorKind::Conflict)
 }
