@@ -10,11 +10,8 @@ use znode::{Client, CreateMode, ErrorKind, Op, Outcome, Parents, Supervisor, Ver
 use crate::error::RecipeError;
 use crate::support::per_session::{PerSession, SessionState};
 use crate::support::recipe_span::RecipeSpan;
+use crate::support::retry::RACES_MAX;
 use crate::support::short_limits::wait_or_check;
-
-/// How often one call tries to close the barrier if other clients delete the parent of its node
-/// each time.
-const PARENTS_MAX: usize = 10;
 
 /// A barrier that one client closes, and at which others wait until it is opened. The barrier is
 /// closed while its node exists. So it stays closed if the client that has closed it crashes.
@@ -217,7 +214,7 @@ impl Gate {
                 Err(error) if error.kind() == ErrorKind::NodeExists => {
                     return self.check_existing_node(path).await;
                 }
-                Err(error) if error.kind() == ErrorKind::NoNode && attempt < PARENTS_MAX => {
+                Err(error) if error.kind() == ErrorKind::NoNode && attempt < RACES_MAX => {
                     let created = ensure_parent(&self.client, parent, Parents::Container).await;
                     created.map_err(|error| self.failed(error))?;
                     attempt += 1;

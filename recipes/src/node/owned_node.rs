@@ -11,11 +11,7 @@ use znode::__private::{
 use znode::{Client, CreateMode, Error, ErrorKind, Op, OpResult, Outcome, Parents, Zxid};
 
 use super::identity::NodeIdentity;
-use crate::support::retry::is_unreadable;
-
-/// How often other clients can delete the parent while a call creates the node, before that call
-/// fails.
-const PARENTS_MAX: usize = 10;
+use crate::support::retry::{RACES_MAX, is_unreadable};
 
 /// A handle to an ephemeral node that belongs to this client's session. Dropping it deletes the
 /// node in the background.
@@ -162,7 +158,7 @@ impl OwnedNode {
         let mut attempt = 1;
         loop {
             match self.enter_with(data, &[]).await {
-                Err(error) if error.kind() == ErrorKind::NoNode && attempt < PARENTS_MAX => {
+                Err(error) if error.kind() == ErrorKind::NoNode && attempt < RACES_MAX => {
                     let parent = znode::path::parent(&self.path).unwrap_or("/");
                     // If the root is missing, that is the chroot, which no recipe creates.
                     if parent == "/" {

@@ -8,7 +8,7 @@ use znode::{Client, Error, ErrorKind, Parents, Retries, RetryPolicy};
 
 /// How often an operation creates a missing node before it fails. Each time, another client has
 /// deleted the node again.
-const RACES_MAX: u32 = 10;
+pub(crate) const RACES_MAX: u32 = 10;
 
 /// The shortest delay between two attempts.
 const BACKOFF_MIN: Duration = Duration::from_millis(10);

@@ -23,11 +23,7 @@ use crate::queue::format::paths::QueuePaths;
 use crate::queue::format::payload;
 use crate::queue::search::backlog::{Candidate, Delay};
 use crate::queue::search::consumer::Consumer;
-use crate::support::retry::is_unreadable;
-
-/// How often a client tries to claim an item if the parent node of the claims is missing each time.
-/// After that, the call fails.
-const PARENTS_MAX: usize = 10;
+use crate::support::retry::{RACES_MAX, is_unreadable};
 
 /// The name of a child node that is created below an item and deleted at once, so that the server
 /// counts a claim to the item. No other client sees the child.
@@ -319,7 +315,7 @@ impl UndeliveredClaim {
                     self.consumer.skip(position, &item, &error);
                     return Ok(ClaimResult::Missed);
                 }
-                (ErrorKind::NoNode, 0) if attempt < PARENTS_MAX => {
+                (ErrorKind::NoNode, 0) if attempt < RACES_MAX => {
                     attempt += 1;
                     // Create the missing parent nodes as persistent ones, as `put` does.
                     ensure_parent(client, &self.paths.claims, Parents::Persistent).await?;
