@@ -22,7 +22,7 @@ use crate::error::RecipeError;
 use crate::support::debug::debug_fields;
 use crate::support::per_session::SessionState;
 use crate::support::recipe_span::RecipeSpan;
-use crate::support::retry::{ConflictBackoff, races};
+use crate::support::retry::{ConflictBackoff, empty_if_no_node, races};
 
 /// The name of the node that a member creates once enough members are present.
 pub(super) const READY: &str = "ready";
@@ -302,10 +302,7 @@ impl Entrance {
 
     pub(super) async fn children(&self) -> Result<Vec<String>, RecipeError> {
         let listed = self.client.retry_idempotent(|| self.client.get_children(&self.path)).await;
-        match listed {
-            Err(error) if error.kind() == ErrorKind::NoNode => Ok(Vec::new()),
-            listed => listed.map_err(|error| self.failed(error)),
-        }
+        empty_if_no_node(listed).map_err(|error| self.failed(error))
     }
 
     /// Reports to the other members that enough members are present: creates the `ready` node, or

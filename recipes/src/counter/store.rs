@@ -10,7 +10,7 @@ use super::calls::Route;
 use super::offer::{Verdict, offer};
 use crate::error::RecipeError;
 use crate::node::witness::{Committed, WitnessId, Witnesses};
-use crate::support::retry::make_parent;
+use crate::support::retry::{make_parent, none_if_no_node};
 
 #[derive(Debug, Clone)]
 pub(super) struct Store {
@@ -66,11 +66,8 @@ impl Store {
             self.client.retry_idempotent(get_data).await
         };
 
-        match read {
-            Ok((data, stat)) => Ok(Some((data.to_vec(), stat))),
-            Err(error) if error.kind() == ErrorKind::NoNode => Ok(None),
-            Err(error) => Err(self.failed(error)),
-        }
+        let node = none_if_no_node(read).map_err(|error| self.failed(error))?;
+        Ok(node.map(|(data, stat)| (data.to_vec(), stat)))
     }
 
     /// Makes one attempt to replace the data of `snapshot` by `after`.

@@ -19,6 +19,7 @@ use crate::lock::wait::Wait;
 use crate::node::queue_node::QueueNode;
 use crate::support::debug::debug_fields;
 use crate::support::interruption::Interruption;
+use crate::support::retry::none_if_no_node;
 
 /// The name of the child of a job's node below which the instances wait in a queue.
 const INSTANCES: &str = "instances";
@@ -313,11 +314,8 @@ impl HotStandby {
     async fn read_checkpoint(&self) -> Result<Option<(Bytes, Stat)>, LockError> {
         let path = self.checkpoint_path();
         let client = self.selector.election().sessions().reader().await.without_deadline();
-        match client.retry_idempotent(|| client.get_data(&path)).await {
-            Ok(found) => Ok(Some(found)),
-            Err(error) if error.kind() == ErrorKind::NoNode => Ok(None),
-            Err(error) => Err(LockError::client(&self.path, error)),
-        }
+        let read = client.retry_idempotent(|| client.get_data(&path)).await;
+        none_if_no_node(read).map_err(|error| LockError::client(&self.path, error))
     }
 
     fn checkpoint_path(&self) -> String {

@@ -8,7 +8,7 @@ use crate::error::LockError;
 use crate::guard::REVOKE;
 use crate::node::overwrite::overwrite;
 use crate::node::sequence::ContenderNode;
-use crate::support::retry::ConflictBackoff;
+use crate::support::retry::{ConflictBackoff, empty_if_no_node};
 
 impl LockQueue {
     /// Returns all clients that hold the lock or wait for it, in the order of the queue. `to_item`
@@ -23,11 +23,7 @@ impl LockQueue {
         let parent =
             yield_on_error(Path::parse(&self.path)).await.map_err(LockError::invalid_path)?;
         let listing = self.client.retry_idempotent(|| self.client.get_children(parent.as_str()));
-        let children = match listing.await {
-            Ok(children) => children,
-            Err(error) if error.kind() == ErrorKind::NoNode => Vec::new(),
-            Err(error) => return Err(self.client_error(error)),
-        };
+        let children = empty_if_no_node(listing.await).map_err(|error| self.client_error(error))?;
 
         let mut contenders = self
             .naming

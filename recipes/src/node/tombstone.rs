@@ -4,7 +4,9 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use znode::__private::read_after_sync;
-use znode::{Client, Error, ErrorKind, Op, Stat, Version};
+use znode::{Client, Error, Op, Stat, Version};
+
+use crate::support::retry::none_if_no_node;
 
 /// The tombstone of a lock: the record that this client holds it.
 #[derive(Debug)]
@@ -70,9 +72,6 @@ impl Tombstone {
 pub(crate) fn found_or_none(
     read: Result<(impl AsRef<[u8]>, Stat), Error>,
 ) -> Result<Option<(Vec<u8>, Version)>, Error> {
-    match read {
-        Ok((data, stat)) => Ok(Some((data.as_ref().to_vec(), stat.version))),
-        Err(error) if error.kind() == ErrorKind::NoNode => Ok(None),
-        Err(error) => Err(error),
-    }
+    let node = none_if_no_node(read)?;
+    Ok(node.map(|(data, stat)| (data.as_ref().to_vec(), stat.version)))
 }

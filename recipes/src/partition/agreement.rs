@@ -15,7 +15,7 @@ use super::assignment::Division;
 use super::signature::{Signature, Verdict, list_of};
 use crate::error::RecipeError;
 use crate::node::owned_node::OwnedNode;
-use crate::support::retry::empty_if_no_node;
+use crate::support::retry::{empty_if_no_node, none_if_no_node};
 
 /// How a member makes sure that it agrees with the others, in each of its sessions.
 #[derive(Debug)]
@@ -148,10 +148,8 @@ impl Agreement {
     /// Returns the list of parts in another member's node, or `None` if that member has gone.
     async fn read_list(&self, client: &Client, name: &str) -> Result<Option<String>, Error> {
         let path = znode::path::join(&self.parent, name);
-        match client.retry_idempotent(|| client.get_data(&path)).await {
-            Ok((data, _)) => Ok(Some(String::from_utf8_lossy(&data).into_owned())),
-            Err(error) if error.kind() == ErrorKind::NoNode => Ok(None),
-            Err(error) => Err(error),
-        }
+        let read = client.retry_idempotent(|| client.get_data(&path)).await;
+        let node = none_if_no_node(read)?;
+        Ok(node.map(|(data, _)| String::from_utf8_lossy(&data).into_owned()))
     }
 }

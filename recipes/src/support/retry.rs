@@ -68,6 +68,11 @@ pub(crate) fn is_unreadable(error: &Error) -> bool {
     matches!(error.kind(), ErrorKind::NoAuth | ErrorKind::InvalidData | ErrorKind::InvalidPath)
 }
 
+/// Replaces the error `NoNode` of a read by `None`.
+pub(crate) fn none_if_no_node<T>(read: Result<T, Error>) -> Result<Option<T>, Error> {
+    empty_if_no_node(read.map(Some))
+}
+
 /// Replaces the error `NoNode` by an empty list, because a missing node has no children.
 pub(crate) fn empty_if_no_node<T: Default>(listed: Result<T, Error>) -> Result<T, Error> {
     match listed {

@@ -13,7 +13,7 @@ use super::record::{Header, Record, decode_vote, encode_vote};
 use super::rules::{Intent, Plan, Step, StoredVote, View, next_step};
 use crate::error::RecipeError;
 use crate::support::debug::debug_fields;
-use crate::support::retry::ConflictBackoff;
+use crate::support::retry::{ConflictBackoff, none_if_no_node};
 
 /// The data and the stat of a node, or `None` if the node does not exist.
 pub(super) type NodeData = Option<(Vec<u8>, Stat)>;
@@ -394,11 +394,8 @@ pub(super) async fn read_node(client: &Client, path: &str) -> Result<NodeData, E
 
 /// Converts the result of reading a node: the error `NoNode` becomes `None`.
 fn none_if_missing(read: Result<(impl AsRef<[u8]>, Stat), Error>) -> Result<NodeData, Error> {
-    match read {
-        Ok((data, stat)) => Ok(Some((data.as_ref().to_vec(), stat))),
-        Err(error) if error.kind() == ErrorKind::NoNode => Ok(None),
-        Err(error) => Err(error),
-    }
+    let node = none_if_no_node(read)?;
+    Ok(node.map(|(data, stat)| (data.as_ref().to_vec(), stat)))
 }
 
 /// Returns whether a write was refused because another client has changed or deleted a node since

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{try_join_all, try_join3};
-use znode::{Client, ErrorKind, SessionId, Stat};
+use znode::{Client, SessionId, Stat};
 
 use super::{Entry, StoredQueue};
 use crate::error::RecipeError;
@@ -13,6 +13,7 @@ use crate::queue::acked::claim;
 use crate::queue::format::names::Order;
 use crate::queue::format::payload;
 use crate::queue::search::delays;
+use crate::support::retry::none_if_no_node;
 use crate::support::runtime::wall_clock_ms;
 
 /// The node of an item, as it was read.
@@ -89,9 +90,6 @@ pub(super) async fn read_if_exists(
     client: &Client,
     path: &str,
 ) -> Result<Option<(Bytes, Stat)>, RecipeError> {
-    match client.retry_idempotent(|| client.get_data(path)).await {
-        Ok(node) => Ok(Some(node)),
-        Err(error) if error.kind() == ErrorKind::NoNode => Ok(None),
-        Err(error) => Err(RecipeError::client(path, error)),
-    }
+    let read = client.retry_idempotent(|| client.get_data(path)).await;
+    none_if_no_node(read).map_err(|error| RecipeError::client(path, error))
 }
