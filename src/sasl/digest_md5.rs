@@ -39,7 +39,7 @@ const MAXBUF: usize = 65536;
 /// # Ok(())
 /// # }
 /// ```
-#[derive(Clone)]
+#[derive(Debug, Clone)]
 pub struct DigestMd5 {
     user: String,
     password: Secret,
@@ -197,16 +197,6 @@ impl Conversation {
         out.extend_from_slice(&uri);
         out.extend_from_slice(format!(",response={response}").as_bytes());
         Ok((out, proof))
-    }
-}
-
-impl fmt::Debug for DigestMd5 {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("DigestMd5")
-            .field("user", &self.user)
-            .field("password", &self.password)
-            .field("uri", &self.uri)
-            .finish()
     }
 }
 
