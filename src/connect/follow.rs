@@ -28,13 +28,13 @@ use crate::supervisor::Supervisor;
 const READ_BACKOFF_MIN: Duration = Duration::from_secs(1);
 /// The longest delay after a failed attempt to read the ensemble's configuration. The configuration
 /// stays unreadable until an operator grants a permission or replaces servers before ZooKeeper 3.5.
-const READ_BACKOFF_MAX: Duration = Duration::from_secs(60);
+const READ_BACKOFF_MAX: Duration = Duration::from_mins(1);
 
 /// The shortest delay between two probes of the servers of a new configuration. If a
 /// reconfiguration removes the leader, they serve clients as soon as the next leader is ready.
 const PROBE_BACKOFF_MIN: Duration = Duration::from_millis(100);
 /// The longest delay between two such probes. The addresses may never work from the client's host.
-const PROBE_BACKOFF_MAX: Duration = Duration::from_secs(60);
+const PROBE_BACKOFF_MAX: Duration = Duration::from_mins(1);
 
 /// The time between the first changed address and the new list of servers, in which the lookups of
 /// other names can finish. Each new list may move clients to other servers, so addresses that

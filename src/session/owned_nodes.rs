@@ -16,7 +16,7 @@ use crate::types::moment::Moment;
 /// How long the library keeps expecting a late write. The leader drops a frozen follower after
 /// `syncLimit` ticks, which are 10 seconds in the sample configuration. Such a follower closes its
 /// clients' connections.
-pub(crate) const LATE_MAX: Duration = Duration::from_secs(5 * 60);
+pub(crate) const LATE_MAX: Duration = Duration::from_mins(5);
 
 /// An upper limit for the bytes of the transaction's header and digest.
 const HEADER_LEN: usize = 64;

@@ -66,7 +66,7 @@ const ATTEMPT_DIVISOR: u32 = 20;
 
 /// The longest session timeout by which the attempts to open a session are timed. With a much
 /// longer one, a single attempt at a frozen server would use up the default connect timeout.
-const NEW_SESSION_TIMEOUT_MAX: Duration = Duration::from_secs(120);
+const NEW_SESSION_TIMEOUT_MAX: Duration = Duration::from_mins(2);
 
 /// The timeout of an urgent session's first attempt, and what each timeout adds to it.
 const URGENT_FIRST: Duration = Duration::from_secs(2);

@@ -17,7 +17,7 @@ use crate::types::moment::Moment;
 use crate::types::state::State;
 
 /// The backoff before each search probe. Both limits are those of ZooKeeper's own client.
-const SEARCH_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(60));
+const SEARCH_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_mins(1));
 
 impl<R> Session<R> {
     /// Returns when the next search probe is due, or `NEVER` if no server would be better.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use znode::__private::Backoff;
 
 /// The delay between two checks.
-const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(60));
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_mins(1));
 
 /// The maximum number of nodes in one check, so that the cost of an idle cache does not grow with
 /// its size. Further nodes take turns.

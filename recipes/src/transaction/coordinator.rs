@@ -30,7 +30,7 @@ use crate::support::retry::{empty_if_no_node, is_unreadable, races};
 /// The default timeout for a decision.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The default time for which a decision is kept.
-const DEFAULT_RETENTION: Duration = Duration::from_secs(60 * 60);
+const DEFAULT_RETENTION: Duration = Duration::from_hours(1);
 
 /// A two-phase commit in one session.
 #[derive(Debug, Clone)]

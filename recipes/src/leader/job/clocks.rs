@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 /// By how much two clocks may differ and still agree.
-const SKEW_MAX: Duration = Duration::from_secs(60);
+const SKEW_MAX: Duration = Duration::from_mins(1);
 
 /// The longest wait before a clock is read again, because it may be set meanwhile.
-pub(super) const WAIT_MAX: Duration = Duration::from_secs(60);
+pub(super) const WAIT_MAX: Duration = Duration::from_mins(1);
 
 /// The shortest wait before the servers' clock is read again, which takes the lock and a write.
 const WAIT_MIN: Duration = Duration::from_millis(100);

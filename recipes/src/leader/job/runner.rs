@@ -33,7 +33,7 @@ use crate::support::runtime::wall_clock_ms;
 use crate::support::telemetry::{AttemptOutcome, JobReport, log_limited};
 
 /// The delay of an instance after each of its failed attempts at one period.
-const AFTER_FAILURE: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
+const AFTER_FAILURE: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_mins(1));
 
 /// How long an instance that has passed its turn leaves the period to the others.
 const AFTER_PASSING: Duration = Duration::from_secs(1);

@@ -22,10 +22,10 @@ use crate::support::retry::is_unreadable;
 use crate::support::runtime::wall_clock_ms;
 
 /// The longest delay of an item. Clocks cannot represent a time that is much further away.
-const DELAY_MAX: Duration = Duration::from_secs(30 * 365 * 24 * 60 * 60);
+const DELAY_MAX: Duration = Duration::from_hours(30 * 365 * 24);
 
 /// The exponential backoff of an item after failed deliveries.
-const AFTER_FAILURE: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(60));
+const AFTER_FAILURE: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_mins(1));
 
 /// The name of a child node that is created below a delay, written and deleted at once.
 const CLOCK: &str = "clock";

@@ -32,7 +32,7 @@ const TERMS: Metric =
     Metric::counter("znode_leader_terms_total", "How often this process has become the leader.");
 
 /// The wait after which a request for a lock is logged.
-const LONG_WAIT: Duration = Duration::from_secs(60);
+const LONG_WAIT: Duration = Duration::from_mins(1);
 
 /// The losses that count. The application itself has closed or released the other locks.
 const REASONS: [(LostReason, &str); 4] = [

@@ -28,7 +28,7 @@ const LINES_MAX: u64 = 60;
 /// The maximum number of these lines with one path, so that one election does not silence the
 /// others.
 const LINES_OF_PATH_MAX: u64 = 10;
-const PERIOD: Duration = Duration::from_secs(60);
+const PERIOD: Duration = Duration::from_mins(1);
 
 /// Exists once a session has declared the series.
 struct Declared;

@@ -7,9 +7,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// For how long calls must give up, without a grant between them, until the lock counts as stuck.
-const STUCK_AFTER: Duration = Duration::from_secs(60);
+const STUCK_AFTER: Duration = Duration::from_mins(1);
 /// The longest time between two calls of one streak. Other clients may get the lock meanwhile.
-const GAP_MAX: Duration = Duration::from_secs(3 * 60);
+const GAP_MAX: Duration = Duration::from_mins(3);
 /// The maximum number of locks that a session remembers. With a lock for each key, many are never
 /// requested again.
 const LOCKS_MAX: usize = 1_000;

@@ -11,7 +11,7 @@ use crate::queue::format::names::{ItemPosition, delayed_item};
 
 /// How long a consumer waits for the due time of an item before it reads the wall clock again. The
 /// clock may have been wrong, for example after a start of the host.
-pub(super) const CLOCK_AGE_MAX: Duration = Duration::from_secs(60);
+pub(super) const CLOCK_AGE_MAX: Duration = Duration::from_mins(1);
 /// The maximum number of delays that are read at the same time.
 const READS_MAX: usize = 64;
 
