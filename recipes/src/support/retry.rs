@@ -1,5 +1,5 @@
-//! The retries of recipes after a race with another client. After a lost connection or an overload,
-//! they follow the client's rule, `RetryBackoff`.
+//! The retries of recipes after a race with another client. A request that is only sent again, after
+//! a lost connection or an overload, follows the client's rule, `RetryBackoff`.
 
 use std::time::Duration;
 
@@ -25,7 +25,8 @@ pub(crate) fn races() -> Retries {
 }
 
 /// The exponential backoff of an operation that is retried without a limit until it succeeds. No
-/// limit is needed, because each failure means that another client has succeeded.
+/// limit is needed, because each failure means that another client has succeeded, or that a lost
+/// connection has made the operation read again.
 #[derive(Debug)]
 pub(crate) struct ConflictBackoff(Retries);
 

@@ -190,7 +190,7 @@ impl ParticipantIo {
                 }
                 Err(error)
                     if error.kind() == ErrorKind::ConnectionLoss
-                        && lost_replies < LOST_REPLIES_MAX =>
+                        && lost_replies + 1 < LOST_REPLIES_MAX =>
                 {
                     if error.outcome() == Outcome::Unknown {
                         lost_replies += 1;

@@ -86,10 +86,10 @@ impl OwnedNode {
         let path = self.path.clone();
         let sent_at = self.sent_at;
         self.client.runtime().spawn_cleanup(async move {
-            // Any reply shows whether a server was silent.
-            let reply = client.retry_idempotent(|| client.exists("/")).await;
-            if let Some(orphan) = OrphanNode::after_search(&client, &path, sent_at, &reply) {
-                orphan.sweep();
+            // Any reply shows whether a server was silent, even a refusal.
+            let _ = client.retry_idempotent(|| client.exists("/")).await;
+            if sent_at.may_be_late(&client) {
+                OrphanNode::late(&client, &path).sweep();
             }
         });
     }

@@ -19,6 +19,7 @@ use crate::lock::wait::Wait;
 use crate::node::Mode;
 use crate::node::sequence::Naming;
 use crate::support::per_session::SessionState;
+use crate::support::retry::ConflictBackoff;
 use crate::support::runtime::task_result;
 use crate::support::shared_future::{SharedFuture, WeakFuture};
 use crate::support::telemetry::LockKind;
@@ -137,12 +138,14 @@ impl SessionShards {
         let path = self.path();
         let mut resends = Resends::new();
         let mut denials = Denials::default();
+        let mut backoff = ConflictBackoff::new();
         loop {
             let (data, stat) = match client.retry_idempotent(|| client.get_data(path)).await {
                 // If the root is missing, that is the chroot, which no recipe creates.
                 Err(error) if error.kind() == ErrorKind::NoNode && path != "/" => {
                     let created = ensure_parent(&client, path, Parents::Persistent).await;
                     created.map_err(|error| self.paths.failed(error))?;
+                    backoff.next(&client).await;
                     continue;
                 }
                 read => read.map_err(|error| self.paths.failed(error))?,
@@ -156,7 +159,10 @@ impl SessionShards {
 
             // Another recipe may have created the node. Curator would take an anchor for a shard.
             match allow_data(&client, path, &stat, KeptBy::Caller).await {
-                Err(error) if error.kind() == ErrorKind::NoNode => continue,
+                Err(error) if error.kind() == ErrorKind::NoNode => {
+                    backoff.next(&client).await;
+                    continue;
+                }
                 allowed => allowed.map_err(|error| self.paths.failed(error))?,
             }
 
@@ -169,6 +175,7 @@ impl SessionShards {
 
             // The parent was written or deleted since it was read.
             if matches!(error.kind(), ErrorKind::BadVersion | ErrorKind::NoNode) {
+                backoff.next(&client).await;
                 continue;
             }
             let retries = denials.should_retry(&client, path, &stat, KeptBy::Caller, &error).await;

@@ -39,8 +39,8 @@ impl Delivery {
     /// lost, the client finds out whether the item was removed, as [`ack`](Self::ack) does. It
     /// is misled only if an operator deletes both the item and its claim at that moment.
     ///
-    /// A lost claim ends this call by itself. [`lost`](Self::lost) reports a release at the first
-    /// commit, even if a conflict follows, so do not cancel the call for that.
+    /// If the claim is lost, the commit fails, which ends this call. [`lost`](Self::lost) reports a
+    /// release at the first commit, even if a conflict follows, so do not cancel the call for that.
     ///
     /// # Errors
     /// An error that `body` has returned, or one of [`ack`](Self::ack), of [`Client::transact`], or
