@@ -253,7 +253,7 @@ impl Wire {
         self.update(|control| control.throttled_ops = vec![op; count]);
     }
 
-    /// Makes the server seem to refuse these operations with `NoAuth`, and no others.
+    /// Makes the server seem to refuse these operations permanently, and no others.
     pub fn deny(&self, ops: &[OpCode]) {
         self.update(|control| control.denied_ops = ops.to_vec());
     }
@@ -512,7 +512,7 @@ impl Wire {
             is_next || (xid.0 > 0 && self.control.borrow().throttled.contains(&self.requests()));
         let is_denied = self.control.borrow().denied_ops.iter().any(|denied| denied.code() == op);
         if is_throttled || is_denied {
-            let error = if is_throttled { ErrorCode::ThrottledOp } else { ErrorCode::NoAuth };
+            let error = if is_throttled { ErrorCode::ThrottledOp } else { ErrorCode::BadArguments };
             self.control.send_modify(|control| control.discarded.push((xid, error)));
             frame.clear();
             frame.put(&RequestHeader { xid, op: OpCode::Exists.code() });
