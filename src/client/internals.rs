@@ -37,8 +37,8 @@ pub trait ClientInternals {
     /// Returns the default ACL that the application has chosen, or else the open one.
     fn acl_of_new_nodes(&self) -> &[Acl];
 
-    /// Records that a background task will create nodes with the default ACL, so that a later
-    /// `add_auth` does not stop it.
+    /// Records that a recipe creates nodes with the default ACL, so that a later `add_auth` does
+    /// not stop it.
     fn retain_default_acl(&self);
 
     /// Returns a random number. It is no secret, because it follows from the client's seed.

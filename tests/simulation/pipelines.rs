@@ -562,3 +562,38 @@ fn deleted_queue_is_no_proof_of_a_lost_commit() {
         assert_eq!(booking.await.unwrap_err().outcome(), Outcome::Unknown);
     });
 }
+
+#[test]
+fn transaction_creates_a_counter_that_is_the_parent_of_its_other_parts() {
+    simulate(async |world| {
+        let [client] = connect(&world).await;
+        let hits = Counter::<i64>::new(&client, "/site/hits");
+        let page = Counter::<i64>::new(&client, "/site/hits/pages/home");
+        let visits = Queue::new(&client, "/site/hits/visits/new");
+        let count = async |tx: TransactionContext| {
+            page.add_in(&tx, 1).await?;
+            hits.add_in(&tx, 2).await?;
+            visits.put_in(&tx, "visit").await
+        };
+        client.try_transact(count).await.unwrap();
+
+        assert_eq!(total(&client, "/site/hits").await, 2);
+        assert_eq!(total(&client, "/site/hits/pages/home").await, 1);
+        assert_eq!(length(&client, "/site/hits/visits/new").await, 1);
+    });
+}
+
+/// As after a plain `put`, a later login must not stop a running producer.
+#[test]
+fn producer_that_has_put_open_items_in_transactions_continues_after_add_auth() {
+    simulate(async |world| {
+        let [client] = connect(&world).await;
+        let jobs = Queue::new(&client, "/jobs");
+        let put = async |tx: TransactionContext| jobs.put_in(&tx, "job").await;
+        client.try_transact(put).await.unwrap();
+
+        client.add_auth("digest", "user:secret").await.unwrap();
+        client.try_transact(put).await.unwrap();
+        assert_eq!(length(&client, "/jobs").await, 2);
+    });
+}

@@ -4,6 +4,7 @@
 //! The checks of the locks come first, so that a lost lock is reported before any of its effects.
 //! The closure's own writes follow, which may create the parents of the counters and items.
 
+use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::future::pending;
 use std::ops::Range;
@@ -204,17 +205,24 @@ impl<'a> Assembly<'a> {
             assembly.push(Owner::Guard(guard), guard.checks());
         }
         assembly.push(Owner::Closure, ops);
-        for (client, creation) in parents.creations() {
-            assembly.push(Owner::Parent(client.clone()), slice::from_ref(creation));
-        }
 
+        // In the order of their paths, nodes follow their parents. A counter can be the parent of
+        // another part, and then creates that node itself.
+        let mut nodes = BTreeMap::new();
+        for (path, client, creation) in parents.creations() {
+            nodes.insert(path, (Owner::Parent(client.clone()), vec![creation.clone()]));
+        }
         for (path, addition) in &parts.additions {
             let offering = match holds.offerings.entry(path.clone()) {
                 Entry::Occupied(entry) => entry.into_mut(),
                 Entry::Vacant(entry) => entry.insert(Offering::begin(addition)?),
             };
-            assembly.push(Owner::Counter(addition), offering.ops().await?);
+            nodes.insert(path, (Owner::Counter(addition), offering.ops().await?.to_vec()));
         }
+        for (owner, ops) in nodes.into_values() {
+            assembly.push(owner, &ops);
+        }
+
         for put in &parts.puts {
             assembly.push(Owner::Put(put), slice::from_ref(&put.op));
         }
@@ -237,7 +245,7 @@ impl<'a> Assembly<'a> {
                 {
                     offering.written(own);
                 }
-                Owner::Put(put) => put.check_results(own.unwrap_or_default()),
+                Owner::Put(put) => put.created(own.unwrap_or_default()),
                 _ => {}
             }
         }

@@ -56,8 +56,11 @@ impl Parents {
         }
     }
 
-    /// Returns the operations that create the parents, each with the client that has added it.
-    pub(super) fn creations(&self) -> impl Iterator<Item = (&Client, &Op)> {
-        self.0.values().filter_map(|parent| Some((&parent.client, parent.creation.as_ref()?)))
+    /// Returns the paths of the parents to create, each with the client that has added it and with
+    /// its operation.
+    pub(super) fn creations(&self) -> impl Iterator<Item = (&String, &Client, &Op)> {
+        self.0
+            .iter()
+            .filter_map(|(path, parent)| Some((path, &parent.client, parent.creation.as_ref()?)))
     }
 }

@@ -1,6 +1,6 @@
 //! An item that a transaction puts together with its other writes.
 
-use znode::__private::{as_sent_by, transaction_client, yield_on_error};
+use znode::__private::{ClientInternals, as_sent_by, transaction_client, yield_on_error};
 use znode::{Client, CreateMode, Op, OpResult, TransactionContext};
 
 use super::put::{check_sequence_numbers, or_exhausted};
@@ -86,9 +86,11 @@ impl Put {
         Room::new(&self.paths, capacity, 1)
     }
 
-    /// Logs a warning if the item has a bad sequence number. It cannot be taken back, because the
-    /// rest of its transaction stands.
-    pub(crate) fn check_results(&self, results: &[OpResult]) {
+    /// Records that the item was created. Logs a warning if it has a bad sequence number. It cannot
+    /// be taken back, because the rest of its transaction stands.
+    pub(crate) fn created(&self, results: &[OpResult]) {
+        // The operation names its ACL, so the client has not noticed that it is the default one.
+        self.paths.client.retain_default_acl();
         check_sequence_numbers(&self.paths, results);
     }
 

@@ -88,7 +88,7 @@ impl Delivery {
         loop {
             match self.commit(slice::from_ref(&put.op)).await {
                 Ok(results) => {
-                    put.check_results(&results);
+                    put.created(&results);
                     return Ok(());
                 }
                 Err(Failure::Refused(_, refusal)) if refusal.kind() == ErrorKind::NoNode => {
