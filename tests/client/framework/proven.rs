@@ -80,6 +80,24 @@ async fn create_protected_does_not_return_a_node_of_another_session() {
     }
 }
 
+/// Two clients with the same seed generate the same GUIDs.
+#[tokio::test]
+async fn create_protected_ignores_a_persistent_node_from_before_the_request() {
+    let fixture = Fixture::start().await;
+    let twin = |wire: &Wire| ConnectOptions::new().seed(7).connector(wire.clone());
+    let wire = Wire::tcp();
+    let client = fixture.connect_with(twin(&wire)).await;
+    let other = fixture.connect_with(twin(&Wire::tcp())).await;
+    let mode = CreateMode::PersistentSequential;
+    let older = soon(other.create_protected("/a", "", mode)).await.unwrap();
+    soon(client.sync("/")).await.unwrap();
+    assert!(soon(client.exists(&older.path)).await.unwrap().is_some());
+
+    wire.cut_before_arrival(OpCode::Create2);
+    let created = soon(client.create_protected("/a", "", mode)).await.unwrap();
+    assert_ne!(created.path, older.path);
+}
+
 #[tokio::test]
 async fn create_protected_has_an_unknown_outcome_if_the_session_ends_meanwhile() {
     let fixture = Fixture::ignoring_stalls().await;
