@@ -3,6 +3,7 @@
 use super::anchors::{ANCHOR, is_anchor, refuse_anchor};
 use super::resends::LOST_REPLIES_MAX;
 use super::retry_idempotent::{is_transient, transient_policy};
+use super::validate_path;
 use crate::client::Client;
 use crate::error::whole_call::may_have_changed;
 use crate::error::{Error, ErrorKind, Outcome};
@@ -86,9 +87,7 @@ impl Client {
     /// nodes remain.
     #[doc(alias("deletingChildrenIfNeeded", "deleteRecursive", "deleteall"))]
     pub async fn delete_all(&self, path: &str) -> Result<(), Error> {
-        yield_on_error(path::validate(path))
-            .await
-            .map_err(|invalid| Error::invalid_path(NAME, invalid))?;
+        validate_path(NAME, path).await?;
         if path == "/" {
             let message = "the root cannot be deleted".to_owned();
             let error = Error::bad_arguments(NAME, message).with_path(Some(path));

@@ -83,3 +83,13 @@ pub use tree::{InvalidTree, Tree};
 pub use typed::{Typed, TypedWatched};
 pub use walk::{TreeNode, Walk};
 pub use watch_data::{NodeValue, Watched};
+
+use crate::error::Error;
+use crate::io::rt::budget::yield_on_error;
+use crate::types::path;
+
+/// Checks the path of the operation `op`, before its first request.
+async fn validate_path(op: &'static str, path: &str) -> Result<(), Error> {
+    let valid = yield_on_error(path::validate(path)).await;
+    valid.map_err(|invalid| Error::invalid_path(op, invalid))
+}

@@ -8,12 +8,12 @@ use futures::future::maybe_done;
 
 use super::after_sync::read_after_sync;
 use super::retry_idempotent::{RetryBackoff, is_transient, race_policy};
+use super::validate_path;
 use crate::client::Client;
 use crate::client::internals::ClientInternals;
 use crate::client::reply::Reply;
 use crate::error::{Error, ErrorKind};
 use crate::framework::containers::with_container_mode;
-use crate::io::rt::budget::yield_on_error;
 use crate::ops::Created;
 use crate::proto::ErrorCode;
 use crate::types::acl::Acl;
@@ -237,9 +237,7 @@ impl Client {
         parents: Parents,
         acl: impl Fn(&str) -> Result<Vec<Acl>, Error> + Send + Sync,
     ) -> Result<bool, Error> {
-        yield_on_error(path::validate(path))
-            .await
-            .map_err(|invalid| Error::invalid_path("ensure_path", invalid))?;
+        validate_path("ensure_path", path).await?;
         if let Err(oversized) = check_path_limits(path) {
             return self.require_existing(path, oversized).await.map(|()| false);
         }

@@ -11,9 +11,9 @@ use bytes::Bytes;
 use self::reader::{Found, Reader};
 pub use self::text::InvalidTree;
 use self::writer::Writer;
+use super::validate_path;
 use crate::client::Client;
 use crate::error::Error;
-use crate::io::rt::budget::yield_on_error;
 use crate::types::acl::Acl;
 use crate::types::path;
 
@@ -92,9 +92,7 @@ impl Client {
     /// # Cancel safety
     /// Cancel safe: it only reads.
     pub async fn export(&self, path: &str) -> Result<Tree, Error> {
-        yield_on_error(path::validate(path))
-            .await
-            .map_err(|invalid| Error::invalid_path("export", invalid))?;
+        validate_path("export", path).await?;
 
         let mut nodes = Vec::new();
         let mut reader = Reader::begin(self, path).await?;
@@ -149,9 +147,7 @@ impl Client {
     /// If the future is dropped, the transaction that is queued is still executed; the other nodes
     /// are not created.
     pub async fn import(&self, path: &str, tree: &Tree) -> Result<(), Error> {
-        yield_on_error(path::validate(path))
-            .await
-            .map_err(|invalid| Error::invalid_path("import", invalid))?;
+        validate_path("import", path).await?;
         let parents: BTreeSet<_> =
             tree.nodes().filter_map(|(path, _)| path::parent(path)).collect();
         let mut writer = Writer::new(self, path);
@@ -189,11 +185,8 @@ impl Client {
     /// # Cancel safety
     /// The same as that of [`import`](Self::import).
     pub async fn copy_all(&self, from: &str, to: &str) -> Result<(), Error> {
-        for path in [from, to] {
-            yield_on_error(path::validate(path))
-                .await
-                .map_err(|invalid| Error::invalid_path("copy_all", invalid))?;
-        }
+        validate_path("copy_all", from).await?;
+        validate_path("copy_all", to).await?;
 
         let mut writer = Writer::new(self, to);
         if let Some(nodes) = self.check_copy(from, &writer).await? {
