@@ -492,6 +492,14 @@ pub fn is_parent_missing(error: &Error) -> bool {
     error.is_parent_missing
 }
 
+/// Treats an error of the given kind as a success.
+pub(crate) fn ignore<T>(kind: ErrorKind, result: Result<T, Error>) -> Result<(), Error> {
+    match result {
+        Err(error) if error.kind() != kind => Err(error),
+        _ => Ok(()),
+    }
+}
+
 /// Appends to the message what the user can do.
 #[must_use]
 pub fn with_advice(error: Error, advice: impl Into<String>) -> Error {

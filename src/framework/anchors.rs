@@ -21,7 +21,7 @@ use futures::future::{OptionFuture, join, try_join, try_join_all};
 use super::retry::{Retries, RetryPolicy};
 use crate::client::Client;
 use crate::client::reply::Reply;
-use crate::error::{Error, ErrorKind, with_advice};
+use crate::error::{Error, ErrorKind, ignore, with_advice};
 use crate::ops::Created;
 use crate::proto::{Perms, Stat, Version};
 use crate::types::acl::Acl;
@@ -359,11 +359,4 @@ fn may_be_member(name: &str) -> bool {
     let stem = name.trim_end_matches(|letter: char| letter.is_ascii_digit());
     let is_contender = name.len() - stem.len() == 10 && stem.ends_with(['-', '_']);
     !is_contender && !name.ends_with("-witness")
-}
-
-fn ignore<T>(kind: ErrorKind, result: Result<T, Error>) -> Result<(), Error> {
-    match result {
-        Err(error) if error.kind() != kind => Err(error),
-        _ => Ok(()),
-    }
 }

@@ -6,7 +6,7 @@ use super::retry_idempotent::{is_transient, transient_policy};
 use super::validate_path;
 use crate::client::Client;
 use crate::error::whole_call::may_have_changed;
-use crate::error::{Error, ErrorKind, Outcome};
+use crate::error::{Error, ErrorKind, Outcome, ignore};
 use crate::io::rt::budget::yield_on_error;
 use crate::ops::{Op, op_len};
 use crate::proto::Version;
@@ -237,11 +237,7 @@ impl Client {
                 }
                 result => result.map(drop),
             };
-            if let Err(error) = result
-                && error.kind() != ErrorKind::NoNode
-            {
-                return Err(error);
-            }
+            ignore(ErrorKind::NoNode, result)?;
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! Ephemeral nodes that an earlier client or handle has left in the session.
 
 use crate::client::Client;
-use crate::error::{Error, ErrorKind, Outcome};
+use crate::error::{Error, ErrorKind, Outcome, ignore};
 use crate::ops::Op;
 use crate::proto::{Stat, Version, Zxid};
 use crate::types::create_mode::CreateMode;
@@ -85,9 +85,6 @@ async fn replace_data(client: &Client, path: &str, data: &[u8], seen: &Stat) -> 
 /// the path is never free.
 async fn recreate(client: &Client, path: &str, data: &[u8]) -> Result<(), Error> {
     let ops = [Op::delete(path, Version::ANY), Op::create(path, data, CreateMode::Ephemeral)];
-    match client.multi(ops).await {
-        // The inherited node is gone, so the keeper creates its own.
-        Err(error) if error.kind() == ErrorKind::NoNode => Ok(()),
-        result => result.map(drop),
-    }
+    // If the inherited node is gone, the keeper creates its own.
+    ignore(ErrorKind::NoNode, client.multi(ops).await)
 }

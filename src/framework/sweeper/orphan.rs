@@ -12,7 +12,7 @@ use super::owners::is_owned;
 use super::unswept::Unswept;
 use crate::client::Client;
 use crate::client::internals::ClientInternals;
-use crate::error::{Error, ErrorKind};
+use crate::error::{Error, ErrorKind, ignore};
 use crate::framework::late::SendMark;
 use crate::ops::Op;
 use crate::proto::{Stat, Version, Zxid};
@@ -226,11 +226,7 @@ impl OrphanNode {
             },
             None => client.delete(path, Version::ANY).await,
         };
-        if let Err(error) = deleted
-            && error.kind() != ErrorKind::NoNode
-        {
-            return Err(error);
-        }
+        ignore(ErrorKind::NoNode, deleted)?;
 
         let message = "deleted a node that this client had given up";
         tracing::debug!(session_id = %client.session_id(), path, "{message}");

@@ -5,7 +5,7 @@ use futures::future::join_all;
 
 use super::{Node, is_in_subtree};
 use crate::client::Client;
-use crate::error::{Error, ErrorKind};
+use crate::error::{Error, ErrorKind, ignore};
 use crate::framework::walk::{TreeNode, Walk};
 use crate::types::acl_rules::is_open;
 use crate::types::container_acl::unmarked_acl;
@@ -37,11 +37,8 @@ pub(super) struct Reader<'a> {
 impl<'a> Reader<'a> {
     /// Waits until the server has all confirmed writes, and returns a reader for `root`.
     pub(super) async fn begin(client: &'a Client, root: &'a str) -> Result<Self, Error> {
-        match client.retry_idempotent(|| client.sync(root)).await {
-            // The application has allowed read-only servers, and so accepts their stale data.
-            Err(error) if error.kind() == ErrorKind::NotReadOnly => {}
-            synced => synced?,
-        }
+        // The application has allowed read-only servers, and so accepts their stale data.
+        ignore(ErrorKind::NotReadOnly, client.retry_idempotent(|| client.sync(root)).await)?;
 
         let walk = client.walk_with_data(root);
         let mut reader = Self { client, root, walk, excluded: Vec::new(), deleted: None };

@@ -7,7 +7,7 @@ use super::proof::{Finding, Proof, ProofStep, Proved, write};
 use crate::client::Client;
 use crate::client::internals::ClientInternals;
 use crate::error::is_parent_missing;
-use crate::error::{Error, ErrorKind};
+use crate::error::{Error, ErrorKind, ignore};
 use crate::framework::after_sync::find_own;
 use crate::framework::failed_deletions::log_failed_deletion;
 use crate::framework::guid::protected_name;
@@ -159,10 +159,7 @@ impl Witness {
             }
 
             // The deletion is the search for the witness.
-            let deleted = deleted.or_else(|error| match error.kind() {
-                ErrorKind::NoNode => Ok(()),
-                _ => Err(error),
-            });
+            let deleted = ignore(ErrorKind::NoNode, deleted);
             let client = &background_client;
             let orphan = if is_unknown {
                 OrphanNode::after_search(client, &self.path, self.mark, &deleted)
