@@ -28,7 +28,7 @@ impl Client {
     /// `NoNode`, `NoAuth`.
     #[doc(alias("getChildren", "ls"))]
     pub fn get_children(&self, path: &str) -> Reply<Vec<String>> {
-        self.list(OpCode::GetChildren, path, |call, reply| {
+        self.submit_read(OpCode::GetChildren, NAME, path, |call, reply| {
             call.read::<NamesReply<'_>>(reply).map(|body| into_strings(body.names))
         })
     }
@@ -46,7 +46,7 @@ impl Client {
     /// # Errors
     /// `NoNode`, `NoAuth`.
     pub fn get_children_with_stat(&self, path: &str) -> Reply<(Vec<String>, Stat)> {
-        self.list(OpCode::GetChildren2, path, |call, reply| decode(call, reply))
+        self.submit_read(OpCode::GetChildren2, NAME, path, |call, reply| decode(call, reply))
     }
 
     /// Returns the same as [`get_children_with_stat`](Self::get_children_with_stat), and sets a
@@ -99,17 +99,6 @@ impl Client {
         )
     }
 
-    /// Requests the children of a node without a watch.
-    fn list<T>(&self, op: OpCode, path: &str, decode: DecodeFn<T>) -> Reply<T> {
-        self.submit_at_path(
-            op,
-            NAME,
-            path,
-            |path, out| out.put(&ReadRequest { path, watch: false }),
-            decode,
-        )
-    }
-
     /// Requests the children and the metadata of a node, and sets a watch.
     fn list_watched<T>(&self, path: &str, decode: DecodeFn<T>) -> Reply<T> {
         self.submit_with_watcher(
@@ -140,7 +129,7 @@ fn into_strings(names: Vec<Cow<'_, str>>) -> Vec<String> {
 /// # Errors
 /// As [`get_children`](Client::get_children).
 pub fn child_names(client: &Client, path: &str) -> Reply<ChildNames> {
-    client.list(OpCode::GetChildren, path, |call, reply| call.read(reply))
+    client.submit_read(OpCode::GetChildren, NAME, path, |call, reply| call.read(reply))
 }
 
 /// Returns the same as [`get_children_watched`](Client::get_children_watched) with fewer

@@ -31,13 +31,7 @@ impl Client {
     /// `NoNode`, `NoAuth`.
     #[doc(alias = "getData")]
     pub fn get_data(&self, path: &str) -> Reply<(Bytes, Stat)> {
-        self.submit_at_path(
-            OpCode::GetData,
-            NAME,
-            path,
-            |path, out| out.put(&ReadRequest { path, watch: false }),
-            |call, reply| decode(call, reply),
-        )
+        self.submit_read(OpCode::GetData, NAME, path, |call, reply| decode(call, reply))
     }
 
     /// Returns the same as [`get_data`](Self::get_data), and sets a watch. The watch reports the
@@ -126,18 +120,12 @@ pub(super) fn to_bytes(data: Option<&[u8]>, reply: &Answer) -> Bytes {
 /// # Errors
 /// As [`get_data`](Client::get_data).
 pub fn get_nullable_data(client: &Client, path: &str) -> Reply<(Option<Bytes>, Stat)> {
-    client.submit_at_path(
-        OpCode::GetData,
-        NAME,
-        path,
-        |path, out| out.put(&ReadRequest { path, watch: false }),
-        |call, reply| {
-            let DataReply { data, stat } = call.read(reply)?;
-            if data.is_none() {
-                return Ok((None, stat));
-            }
-            let data = call.decoded(to_bytes(data, reply))?;
-            Ok((Some(data), stat))
-        },
-    )
+    client.submit_read(OpCode::GetData, NAME, path, |call, reply| {
+        let DataReply { data, stat } = call.read(reply)?;
+        if data.is_none() {
+            return Ok((None, stat));
+        }
+        let data = call.decoded(to_bytes(data, reply))?;
+        Ok((Some(data), stat))
+    })
 }

@@ -26,13 +26,7 @@ impl Client {
     /// check this since 3.8.4 and 3.9.2; older ones return the metadata to every client.
     #[doc(alias = "checkExists")]
     pub fn exists(&self, path: &str) -> Reply<Option<Stat>> {
-        self.submit_at_path(
-            OpCode::Exists,
-            NAME,
-            path,
-            |path, out| out.put(&ReadRequest { path, watch: false }),
-            |call, reply| decode(call, reply),
-        )
+        self.submit_read(OpCode::Exists, NAME, path, |call, reply| decode(call, reply))
     }
 
     /// Returns the same as [`exists`](Self::exists), and sets a watch. If the node exists, the

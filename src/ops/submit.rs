@@ -15,7 +15,8 @@ use crate::io::report::observer::RequestSummary;
 use crate::io::rt::timer::Timer;
 use crate::io::submissions::NotQueued;
 use crate::io::watchers::{SlotKind, WatcherSlot};
-use crate::proto::{Decode, OpCode, RequestHeader};
+use crate::proto::requests::ReadRequest;
+use crate::proto::{Decode, JutePut, OpCode, RequestHeader};
 use crate::session::{Registration, Want, WatchEffect, WatcherId};
 use crate::types::event::WatchUpdate;
 use crate::types::path;
@@ -45,6 +46,23 @@ impl Client {
             Some(path),
             WatchEffect::None,
             |out| encode(full_path, out),
+            decode,
+        )
+    }
+
+    /// Queues a read of a node that could set a watch, but sets none.
+    pub(super) fn submit_read<T>(
+        &self,
+        op: OpCode,
+        name: &'static str,
+        path: &str,
+        decode: DecodeFn<T>,
+    ) -> Reply<T> {
+        self.submit_at_path(
+            op,
+            name,
+            path,
+            |path, out| out.put(&ReadRequest { path, watch: false }),
             decode,
         )
     }
