@@ -143,6 +143,15 @@ impl Call {
         decoder.read().map_err(|error| self.name(Error::undecodable(self.op, error)))
     }
 
+    /// Checks that a reply has one result for each operation of the request.
+    pub(crate) fn check_result_count(&self, count: usize) -> Result<(), Error> {
+        if count == self.op_paths.len() {
+            return Ok(());
+        }
+        let message = format!("the reply has {count} results instead of {}", self.op_paths.len());
+        Err(self.name(Error::unexpected(self.op, &message)))
+    }
+
     /// Decompresses the data in a reply if this client uses compression. Otherwise returns the data
     /// unchanged.
     pub(crate) fn decoded(&self, data: Bytes) -> Result<Bytes, Error> {
@@ -182,7 +191,7 @@ impl Call {
             let chroot = self.chroot.path();
             let message =
                 format!("the path {path:?} is not below {chroot:?}, this client's chroot");
-            self.name(Error::unexpected(self.op, message.into()))
+            self.name(Error::unexpected(self.op, &message))
         })
     }
 }

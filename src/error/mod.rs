@@ -8,7 +8,6 @@ pub mod refusals;
 pub(crate) mod tls;
 pub(crate) mod whole_call;
 
-use std::borrow::Cow;
 use std::cell::Cell;
 use std::error::Error as StdError;
 use std::fmt;
@@ -345,8 +344,8 @@ impl Error {
         Self { op, ..self }
     }
 
-    pub(crate) fn bad_arguments(op: &'static str, message: String) -> Self {
-        Self::refused(op, ErrorKind::BadArguments).caused_by(io::Error::other(message))
+    pub(crate) fn bad_arguments(op: &'static str, path: &str, message: &str) -> Self {
+        with_advice(Self::refused(op, ErrorKind::BadArguments).with_path(Some(path)), message)
     }
 
     pub(crate) fn invalid_data(
@@ -372,9 +371,7 @@ impl Error {
 
     pub(crate) fn invalid_path(op: &'static str, invalid: InvalidPath) -> Self {
         let path = invalid.path().to_owned();
-        Self::new(ErrorKind::InvalidPath, op, Outcome::NotSent)
-            .with_path(Some(&path))
-            .caused_by(invalid)
+        Self::refused(op, ErrorKind::InvalidPath).with_path(Some(&path)).caused_by(invalid)
     }
 
     pub(crate) fn oversized_path(op: &'static str, path: &str, oversized: OversizedPath) -> Self {
@@ -382,15 +379,15 @@ impl Error {
     }
 
     pub(crate) fn invalid_acl(op: &'static str, acl: InvalidAcl) -> Self {
-        Self::new(ErrorKind::InvalidAcl, op, Outcome::NotSent).caused_by(acl)
+        Self::refused(op, ErrorKind::InvalidAcl).caused_by(acl)
     }
 
     pub(crate) fn invalid_ttl(op: &'static str, ttl: InvalidTtl) -> Self {
-        Self::new(ErrorKind::InvalidTtl, op, Outcome::NotSent).caused_by(ttl)
+        Self::refused(op, ErrorKind::InvalidTtl).caused_by(ttl)
     }
 
     pub(crate) fn invalid_connect_string(invalid: InvalidConnectString) -> Self {
-        Self::new(ErrorKind::InvalidConnectString, "connect", Outcome::NotSent).caused_by(invalid)
+        Self::refused("connect", ErrorKind::InvalidConnectString).caused_by(invalid)
     }
 
     pub(crate) fn invalid_config(message: String) -> Self {
@@ -413,16 +410,21 @@ impl Error {
         let message = format!(
             "the request has {len} bytes; {max} are allowed, see ConnectOptions::request_len_max"
         );
-        Self::new(ErrorKind::TooLarge, op, Outcome::NotSent).caused_by(io::Error::other(message))
+        Self::refused(op, ErrorKind::TooLarge).caused_by(io::Error::other(message))
     }
 
     pub(crate) fn undecodable(op: &'static str, error: DecodeError) -> Self {
         Self::new(ErrorKind::Protocol, op, Outcome::Unknown).caused_by(error)
     }
 
-    pub(crate) fn unexpected(op: &'static str, message: Cow<'static, str>) -> Self {
+    pub(crate) fn unexpected(op: &'static str, message: &str) -> Self {
         let source = io::Error::new(io::ErrorKind::InvalidData, message);
         Self::new(ErrorKind::Protocol, op, Outcome::Unknown).caused_by(source)
+    }
+
+    /// Creates the error of a transaction whose reply does not fit its operations.
+    pub(crate) fn wrong_result_type(op: &'static str) -> Self {
+        Self::unexpected(op, "a result in the reply has the wrong type")
     }
 
     pub(crate) fn ended(op: &'static str, ending: Ending) -> Self {

@@ -169,7 +169,7 @@ pub fn refuse_anchor(op: &'static str, path: &str) -> Result<(), Error> {
     }
     let message = "this node keeps the servers from deleting its parent with its data; delete the \
                    parent recursively, or leave both";
-    Err(Error::bad_arguments(op, message.to_owned()).with_path(Some(path)))
+    Err(Error::bad_arguments(op, path, message))
 }
 
 /// Returns whether a node can be a parent that has never had data.

@@ -89,8 +89,7 @@ impl Client {
     pub async fn delete_all(&self, path: &str) -> Result<(), Error> {
         validate_path(NAME, path).await?;
         if path == "/" {
-            let message = "the root cannot be deleted".to_owned();
-            let error = Error::bad_arguments(NAME, message).with_path(Some(path));
+            let error = Error::bad_arguments(NAME, path, "the root cannot be deleted");
             return yield_on_error(Err(error)).await;
         }
         yield_on_error(refuse_anchor(NAME, path)).await?;

@@ -66,8 +66,8 @@ impl Client {
         const NAME: &str = "create_proven";
 
         if mode.is_sequential() {
-            let message = "sequential nodes are not supported; use create_protected".to_owned();
-            return Err(Error::bad_arguments(NAME, message).with_path(Some(path)));
+            let message = "sequential nodes are not supported; use create_protected";
+            return Err(Error::bad_arguments(NAME, path, message));
         }
 
         let data = data.as_ref();

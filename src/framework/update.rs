@@ -132,10 +132,7 @@ impl Client {
         let ops = [Op::set_data(path, data, Version::ANY), Op::check(path, Version(0))];
         match self.multi(ops).await?.first() {
             Some(OpResult::DataSet(stat)) => Ok(*stat),
-            _ => {
-                let message = "a result in the reply has the wrong type";
-                Err(Error::unexpected("multi", message.into()))
-            }
+            _ => Err(Error::wrong_result_type("multi")),
         }
     }
 }

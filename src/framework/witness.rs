@@ -172,8 +172,7 @@ impl Client {
 /// Returns the id of the transaction whose last operation has created the witness.
 fn witness_czxid(results: &[OpResult]) -> Result<Zxid, Error> {
     let Some(OpResult::Created(witness)) = results.last() else {
-        let message = "a result in the reply has the wrong type";
-        return Err(Error::unexpected(NAME, message.into()));
+        return Err(Error::wrong_result_type(NAME));
     };
     Ok(witness.stat.czxid)
 }

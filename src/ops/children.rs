@@ -93,7 +93,7 @@ impl Client {
                 let CountReply { count } = call.read(reply)?;
                 usize::try_from(count).map_err(|_| {
                     let message = format!("the number of nodes is {count}");
-                    call.name(Error::unexpected(call.op, message.into()))
+                    call.name(Error::unexpected(call.op, &message))
                 })
             },
         )

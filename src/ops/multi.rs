@@ -311,11 +311,7 @@ fn decode_results(call: &Call, reply: &Answer) -> Result<Vec<OpResult>, Error> {
         }
     }
 
-    if results.len() != call.op_paths.len() {
-        let message =
-            format!("the reply has {} results instead of {}", results.len(), call.op_paths.len());
-        return Err(call.name(Error::unexpected(call.op, message.into())));
-    }
+    call.check_result_count(results.len())?;
     results.into_iter().map(|result| op_result(call, result)).collect()
 }
 
@@ -350,10 +346,7 @@ fn op_result(call: &Call, result: MultiResult<'_>) -> Result<OpResult, Error> {
         MultiResult::Delete => OpResult::Deleted,
         MultiResult::SetData(stat) => OpResult::DataSet(stat),
         MultiResult::Check => OpResult::Checked,
-        _ => {
-            let message = "a result in the reply has the wrong type";
-            return Err(call.name(Error::unexpected(call.op, message.into())));
-        }
+        _ => return Err(call.name(Error::wrong_result_type(call.op))),
     })
 }
 

@@ -170,11 +170,7 @@ pub fn check_permissions(
 /// Decodes the result of each read. The outer error is that of the whole request.
 fn decode_results(call: &Call, reply: &Answer) -> Result<Vec<Result<ReadResult, Error>>, Error> {
     let MultiResponse { results } = call.read(reply)?;
-    if results.len() != call.op_paths.len() {
-        let message =
-            format!("the reply has {} results instead of {}", results.len(), call.op_paths.len());
-        return Err(call.name(Error::unexpected(NAME, message.into())));
-    }
+    call.check_result_count(results.len())?;
 
     let mut reads = Vec::with_capacity(results.len());
     for (index, result) in results.into_iter().enumerate() {
@@ -188,10 +184,7 @@ fn decode_results(call: &Call, reply: &Answer) -> Result<Vec<Result<ReadResult, 
                 Ok(ReadResult::Children(names))
             }
             MultiResult::Error(code) => Err(Error::rejected(NAME, code)),
-            _ => {
-                let message = "a result in the reply has the wrong type";
-                return Err(call.name(Error::unexpected(NAME, message.into())));
-            }
+            _ => return Err(call.name(Error::wrong_result_type(NAME))),
         };
 
         let (path, _) = &call.op_paths[index];

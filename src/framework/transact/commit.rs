@@ -40,7 +40,7 @@ impl Client {
             let message = "a transaction that deletes a node which it has read needs a witness, \
                            or it could delete a newer node at that path; call `tx.witness(parent)` \
                            first, here and in all transactions that create or delete that node";
-            return Err(Error::bad_arguments(NAME, message.to_owned()).with_path(Some(path)));
+            return Err(Error::bad_arguments(NAME, path, message));
         }
 
         // `set` becomes a create or a write, depending on whether the node exists.
