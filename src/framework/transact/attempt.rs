@@ -28,16 +28,14 @@ use crate::types::path_limits::check_path_limits;
 /// What one attempt of a transaction has read, and what it writes.
 #[derive(Debug, Default)]
 pub(super) struct Attempt {
-    /// The nodes that were read; `None` if there was no node.
-    read: BTreeMap<String, Option<NodeState>>,
+    /// The metadata of each node at its first read; `None` if there was no node.
+    read: BTreeMap<String, Option<Stat>>,
     /// The data of each node as the transaction sees it, after its own writes; `None` if the node
     /// does not exist.
     data: BTreeMap<String, Option<Bytes>>,
     /// The data that was read from nodes with the version -1, whose [check](Self::checks) is a
     /// write.
     overflowed: BTreeMap<String, Option<Bytes>>,
-    /// The metadata of the nodes that were read, which shows whether they may be containers.
-    stats: BTreeMap<String, Stat>,
     writes: Vec<(String, Write)>,
     /// Paths at which no node may exist, and for which no write creates one.
     absent: BTreeSet<String>,
@@ -132,10 +130,7 @@ impl Attempt {
     /// Records the metadata of a node, unless the transaction has read the node before. `None`
     /// means that the node does not exist.
     pub(super) fn record_stat(&mut self, path: &str, stat: Option<&Stat>) {
-        self.read.entry(path.to_owned()).or_insert(stat.map(NodeState::from));
-        if let Some(stat) = stat {
-            self.stats.entry(path.to_owned()).or_insert(*stat);
-        }
+        self.read.entry(path.to_owned()).or_insert(stat.copied());
     }
 
     /// Adds a write to the commit.
@@ -177,7 +172,7 @@ impl Attempt {
     /// read.
     pub(super) fn requested_reads(&self) -> impl Iterator<Item = (&str, Option<NodeState>)> {
         let requested = self.read.iter().filter(|(path, _)| self.requested.contains(*path));
-        requested.map(|(path, state)| (path.as_str(), *state))
+        requested.map(|(path, stat)| (path.as_str(), stat.as_ref().map(NodeState::from)))
     }
 
     /// Returns a node that the transaction reads and deletes, if the transaction has no witness.
@@ -187,7 +182,7 @@ impl Attempt {
         }
 
         for (path, write) in &self.writes {
-            if *write == Write::Delete && self.state_when_read(path).is_some() {
+            if *write == Write::Delete && self.stat_when_read(path).is_some() {
                 return Some(path);
             }
         }
@@ -200,8 +195,8 @@ impl Attempt {
     pub(super) fn prepare_commit(&mut self) {
         // A node that the transaction creates needs no proof: the create fails if it exists.
         let mut absent = BTreeSet::new();
-        for (path, state) in &self.read {
-            if state.is_none() && !self.creates(path) {
+        for (path, stat) in &self.read {
+            if stat.is_none() && !self.creates(path) {
                 absent.insert(path.clone());
             }
         }
@@ -226,7 +221,7 @@ impl Attempt {
     pub(super) fn blank_nodes_to_write(&self) -> Vec<(String, Stat)> {
         let mut nodes = BTreeMap::new();
         for (path, write) in self.writes_in_place() {
-            if let Some(stat) = self.stats.get(path).filter(|stat| is_blank(stat)) {
+            if let Some(stat) = self.stat_when_read(path).filter(|stat| is_blank(stat)) {
                 let (_, is_only_set) = nodes.entry(path).or_insert((*stat, true));
                 *is_only_set &= matches!(write, Write::Set(_));
             }
@@ -240,7 +235,7 @@ impl Attempt {
     pub(super) fn stat_of_written(&self, path: &str) -> Option<&Stat> {
         let mut writes = self.writes.iter().filter(|(written, _)| written == path);
         let is_set = matches!(writes.next(), Some((_, Write::Set(_))));
-        self.stats.get(path).filter(|_| is_set)
+        self.stat_when_read(path).filter(|_| is_set)
     }
 
     /// Returns the paths at which no node may exist.
@@ -267,7 +262,7 @@ impl Attempt {
 
         // A `Set` depends on whether the node exists after the writes before it.
         let mut exists: BTreeMap<&str, bool> =
-            self.read.iter().map(|(path, state)| (path.as_str(), state.is_some())).collect();
+            self.read.iter().map(|(path, stat)| (path.as_str(), stat.is_some())).collect();
         for (path, write) in &self.writes {
             let exists_before = exists.get(path.as_str()).copied().unwrap_or_default();
             if let Some(data) = write.resulting_data() {
@@ -306,8 +301,8 @@ impl Attempt {
     /// Returns a node that the commit changes, and the state in which it was read.
     pub(super) fn changed_node(&self) -> Option<(&str, NodeState)> {
         for (path, _) in self.writes_in_place() {
-            if let Some(state) = self.state_when_read(path) {
-                return Some((path, state));
+            if let Some(stat) = self.stat_when_read(path) {
+                return Some((path, stat.into()));
             }
         }
         None
@@ -323,9 +318,9 @@ impl Attempt {
         self.writes_in_place().any(|(written, _)| written == path)
     }
 
-    /// Returns the state of a node that was read and existed.
-    fn state_when_read(&self, path: &str) -> Option<NodeState> {
-        self.read.get(path).copied().flatten()
+    /// Returns the metadata of a node that was read and existed.
+    fn stat_when_read(&self, path: &str) -> Option<&Stat> {
+        self.read.get(path)?.as_ref()
     }
 
     /// Returns whether a read has shown that the node does not exist.
@@ -342,8 +337,8 @@ impl Attempt {
     /// Returns the operations that check the versions of the nodes that were read.
     fn checks(&self) -> Vec<Op> {
         let mut ops = Vec::new();
-        for (path, state) in &self.read {
-            let Some(NodeState { version, .. }) = *state else { continue };
+        for (path, stat) in &self.read {
+            let Some(Stat { version, .. }) = *stat else { continue };
             if version == Version::ANY {
                 // A node has the version -1 after an overflow, and a check of it accepts every
                 // version. So the node is written, and the next version is checked. The data is
