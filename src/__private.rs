@@ -38,7 +38,7 @@ pub use crate::io::tls::{
     provider as tls_provider, store as tls_store, trust as tls_trust, verifier as tls_verifier,
 };
 pub use crate::io::{event_queue, limited_file};
-pub use crate::ops::identities::{has_identity, with_known_hashes};
+pub use crate::ops::identities::with_known_hashes;
 pub use crate::ops::multi_read::check_permissions;
 pub use crate::ops::{
     ChildNames, as_sent_by, check_transaction, child_names, child_names_watched, get_nullable_data,

@@ -1,7 +1,5 @@
 //! The spans of operations, for subscribers of `tracing`.
 
-use std::fmt;
-
 use tracing::field::{Empty, display};
 use tracing::level_filters::LevelFilter;
 use tracing::{Level, Span, debug_span};
@@ -68,11 +66,5 @@ impl OperationSpan {
             .record("otel.status_code", "ERROR")
             .record("error", display(error))
             .record("error.type", format!("{:?}", error.kind()));
-    }
-}
-
-impl fmt::Debug for OperationSpan {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
     }
 }

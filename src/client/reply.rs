@@ -1,7 +1,6 @@
 //! The future of an operation whose request is already queued.
 
 use std::fmt;
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};

@@ -12,8 +12,6 @@
 //! So the client sends a transaction that would create a container but always fails, and decides by
 //! the error. It recognises ClickHouse Keeper without such a request.
 
-use std::future::Future;
-
 use crate::client::Client;
 use crate::client::internals::ClientInternals;
 use crate::error::{Error, ErrorKind};

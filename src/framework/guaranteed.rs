@@ -1,6 +1,5 @@
 //! Deletions that continue in the background even if the caller stops waiting.
 
-use std::future::Future;
 use std::sync::{Arc, OnceLock};
 
 use tokio::task::JoinHandle;

@@ -1,7 +1,6 @@
 //! Creates a node together with its missing ancestors.
 
 use std::collections::BTreeSet;
-use std::future::Future;
 use std::pin::Pin;
 
 use futures::future::maybe_done;

@@ -75,7 +75,7 @@ impl Client {
 
         loop {
             let prefix = format!("{parent}/{}", protected_name(self, name));
-            let node = ProtectedNode::new(self, prefix, mode, self.last_zxid());
+            let node = ProtectedNode::new(self, prefix, mode);
             let state = State::Creating(self.create(&node.prefix, data.as_ref(), mode));
             let pending = PendingCreate { node, state };
 
@@ -99,7 +99,7 @@ struct PendingCreate {
 #[derive(Debug, Clone)]
 struct ProtectedNode {
     client: Client,
-    /// The newest transaction that the session had seen when the call began. An older node was not
+    /// The newest transaction that the session had seen before the create. An older node was not
     /// created by this call.
     seen: Zxid,
     /// The path of the node, without the number if it is sequential.
@@ -163,7 +163,8 @@ impl Drop for PendingCreate {
 }
 
 impl ProtectedNode {
-    fn new(client: &Client, prefix: String, mode: CreateMode, seen: Zxid) -> Self {
+    fn new(client: &Client, prefix: String, mode: CreateMode) -> Self {
+        let seen = client.last_zxid();
         Self { client: client.clone(), seen, prefix, mode, mark: SendMark::new(client) }
     }
 

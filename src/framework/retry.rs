@@ -1,7 +1,6 @@
 //! Retry policies: the number of attempts, and the exponential backoff between them. Only this file
 //! uses the `backoff` crate.
 
-use std::future::Future;
 use std::time::{Duration, Instant};
 
 use backoff::Clock;

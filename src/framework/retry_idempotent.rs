@@ -1,6 +1,5 @@
 //! Retries of idempotent operations until a server has replied.
 
-use std::future::Future;
 use std::time::Duration;
 
 use futures::future::BoxFuture;

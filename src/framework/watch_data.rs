@@ -9,7 +9,7 @@
 //! change after a reconnect either. So a stream then compares the node's metadata, without its data.
 
 use std::fmt;
-use std::future::{Future, ready};
+use std::future::ready;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 

@@ -126,7 +126,7 @@ impl Identities {
 
 /// Returns whether `client` has an identity to which `Acl::creator_all` can refer: from its login,
 /// or from a later `add_auth`.
-pub fn has_identity(client: &Client) -> bool {
+pub(crate) fn has_identity(client: &Client) -> bool {
     client.shared().locals.get::<Identities>().0.lock().has_any
 }
 

@@ -1,6 +1,5 @@
 //! Opens and closes a session.
 
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
