@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::Client;
+use super::compression::Compression;
 use crate::error::Error;
 use crate::types::acl::Acl;
 use crate::types::default_acl::DefaultAcl;
@@ -117,6 +118,6 @@ impl Client {
     /// ```
     #[must_use]
     pub fn without_compression(&self) -> Self {
-        self.plain()
+        Self { compression: Compression::Plain, ..self.clone() }
     }
 }

@@ -187,7 +187,7 @@ impl Client {
     ) -> Reply<Created> {
         let acl = if mode == CreateMode::Container { marked_acl(acl) } else { acl.to_vec() };
         // The node has no data, so it needs no compression.
-        self.plain().create_with_acl(path, "", mode, &acl)
+        self.without_compression().create_with_acl(path, "", mode, &acl)
     }
 
     /// Takes over a node if its `acl` has marks. Returns whether this client has restored the ACL,
@@ -235,7 +235,7 @@ impl Client {
 
         // The caller's next write has no retries, so a write that must fail waits for the new ACL.
         let mut denials = Denials::default();
-        let write = || self.plain().set_data(path, "", NO_VERSION);
+        let write = || self.without_compression().set_data(path, "", NO_VERSION);
         let mut seen = *stat;
         while let Err(error) = self.retry_idempotent(write).await
             && denials.should_retry(self, path, &seen, KeptBy::Anchor, &error).await?

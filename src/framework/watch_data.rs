@@ -138,7 +138,7 @@ impl Client {
     pub fn watch_data(&self, path: &str) -> Watched<(Bytes, Stat)> {
         // Decompress outside the inner stream, because an error there would end it.
         let stored = Watched::read(
-            &self.plain(),
+            &self.without_compression(),
             path,
             Client::get_data_watched,
             |(data, stat, watcher)| ((data, stat), watcher),

@@ -12,8 +12,6 @@ use crate::proto::replies::DataReply;
 use crate::proto::requests::ReconfigRequest;
 use crate::proto::{JutePut, OpCode, Stat};
 use crate::session::WatchEffect;
-use crate::types::chroot::Chroot;
-use crate::types::path::Path;
 
 /// The node in which ZooKeeper stores the configuration of the ensemble. The chroot of a client
 /// does not apply to it.
@@ -163,7 +161,7 @@ impl Client {
 
     /// Returns a client that uses the same session, has no chroot, and does not compress data.
     pub(crate) fn without_view(&self) -> Self {
-        Self { chroot: Chroot::new(Path::root()), ..self.plain() }
+        self.without_chroot().without_compression()
     }
 }
 

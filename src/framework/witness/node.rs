@@ -73,7 +73,7 @@ impl Witness {
         sent: i32,
         mut make_parent: Option<MakeParent<'_>>,
     ) -> Result<Option<Proved>, Error> {
-        let client = &client.plain();
+        let client = &client.without_compression();
         let mut proof = Proof::new(known, sent);
         let mut resends = Resends::new();
         // The number of executed transactions after which a fence has failed permanently.
