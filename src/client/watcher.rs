@@ -152,10 +152,9 @@ impl Future for OneshotWatcher {
         self.claim.is_spent = true;
 
         let purpose = self.claim.handle.shared.purpose;
-        Poll::Ready(match event {
-            Ok(event) => Ok(event),
-            Err(ending) => Err(Error::ended("watch", ending).with_session_hint(purpose)),
-        })
+        Poll::Ready(
+            event.map_err(|ending| Error::ended("watch", ending).with_session_hint(purpose)),
+        )
     }
 }
 

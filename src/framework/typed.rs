@@ -192,7 +192,7 @@ impl<T: DeserializeOwned> TypedWatched<T> {
     /// # Cancel safety
     /// Nothing is lost if the future is dropped.
     pub async fn next_value(&mut self) -> Result<Option<NodeValue<T>>, Error> {
-        Ok(yield_at_end(self.next().await).await.transpose()?.map(NodeValue::from))
+        Ok(self.recv().await.transpose()?.map(NodeValue::from))
     }
 
     /// Waits for the next value. Returns `Some(Ok(None))` while the node does not exist, and `None`
@@ -214,14 +214,9 @@ impl<T: DeserializeOwned> Stream for TypedWatched<T> {
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let Some(item) = ready!(self.values.poll_next_unpin(cx)) else { return Poll::Ready(None) };
-        let decoded = match item {
-            Ok(Some((data, stat))) => {
-                decode("watch_data", &self.path, &data).map(|value| Some((value, stat)))
-            }
-            Ok(None) => Ok(None),
-            Err(error) => Err(error),
-        };
-        Poll::Ready(Some(decoded))
+        let Some((data, stat)) = item? else { return Poll::Ready(Some(Ok(None))) };
+        let value = decode("watch_data", &self.path, &data)?;
+        Poll::Ready(Some(Ok(Some((value, stat)))))
     }
 }
 
