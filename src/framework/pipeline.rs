@@ -2,7 +2,6 @@
 
 use futures::future::join_all;
 
-use super::retry_idempotent::RetryBackoff;
 use crate::client::Client;
 use crate::client::reply::Reply;
 use crate::error::{Error, ErrorKind, Outcome};
@@ -36,9 +35,9 @@ impl Client {
 
             for (item, mut result) in chunk.iter().zip(first_results) {
                 if let Err(error) = &result {
-                    is_behind_refusal |= error.kind() == ErrorKind::Overloaded;
+                    is_behind_refusal |= is_overloaded(error);
                     if is_behind_refusal && error.outcome() != Outcome::Unknown {
-                        result = self.retry_overloaded(|| send(item)).await;
+                        result = self.retry_while(is_overloaded, || send(item)).await;
                     }
                 }
                 results.push(result);
@@ -46,16 +45,8 @@ impl Client {
         }
         results
     }
+}
 
-    /// Sends a request, and repeats it while too many requests are queued.
-    async fn retry_overloaded<T>(&self, send: impl Fn() -> Reply<T>) -> Result<T, Error> {
-        let mut backoff = RetryBackoff::new(0);
-        loop {
-            let error = match send().await {
-                Err(error) if error.kind() == ErrorKind::Overloaded => error,
-                result => return result,
-            };
-            backoff.wait(self, &error).await;
-        }
-    }
+fn is_overloaded(error: &Error) -> bool {
+    error.kind() == ErrorKind::Overloaded
 }

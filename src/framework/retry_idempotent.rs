@@ -128,21 +128,11 @@ impl Client {
     ///
     /// # Cancel safety
     /// The same as that of `op`. At most one call of `op` is running at a time.
-    pub async fn retry_idempotent<T, F>(&self, mut op: impl FnMut() -> F) -> Result<T, Error>
+    pub async fn retry_idempotent<T, F>(&self, op: impl FnMut() -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let mut backoff = RetryBackoff::new(0);
-        let mut may_be_done = false;
-        loop {
-            match op().await {
-                Err(error) if is_transient(&error) => {
-                    may_be_done |= may_have_changed(&error);
-                    backoff.wait(self, &error).await;
-                }
-                result => return result.map_err(|error| error.unknown_if(may_be_done)),
-            }
-        }
+        self.retry_while(is_transient, op).await
     }
 
     /// Does what [`retry_idempotent`](Self::retry_idempotent) does, and also retries `op` while the
@@ -167,7 +157,19 @@ impl Client {
     ///
     /// # Cancel safety
     /// The same as that of `op`. At most one call of `op` is running at a time.
-    pub async fn retry_idempotent_write<T, F>(&self, mut op: impl FnMut() -> F) -> Result<T, Error>
+    pub async fn retry_idempotent_write<T, F>(&self, op: impl FnMut() -> F) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        self.retry_while(is_transient_for_write, op).await
+    }
+
+    /// Calls `op`, and retries it with backoff while `should_retry` accepts its error.
+    pub(super) async fn retry_while<T, F>(
+        &self,
+        should_retry: fn(&Error) -> bool,
+        mut op: impl FnMut() -> F,
+    ) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
     {
@@ -175,7 +177,7 @@ impl Client {
         let mut may_be_done = false;
         loop {
             match op().await {
-                Err(error) if is_transient_for_write(&error) => {
+                Err(error) if should_retry(&error) => {
                     may_be_done |= may_have_changed(&error);
                     backoff.wait(self, &error).await;
                 }
