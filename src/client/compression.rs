@@ -58,10 +58,11 @@ mod gzip {
         /// is a gzip stream, as in Curator's `compressed()` and `decompressed()`. Requires the
         /// `gzip` feature.
         ///
-        /// This applies to all operations, including those in transactions. Only the empty nodes
-        /// that [`ensure_path`](Self::ensure_path) creates are not compressed. A method such as
-        /// `set_data` compresses the data before it returns its future. The length in `Stat` is the
-        /// length of the compressed data. If a node has no data, a read returns empty data.
+        /// This applies to all operations, including those in transactions. Only the empty parents
+        /// and anchors that methods such as [`ensure_path`](Self::ensure_path) create are not
+        /// compressed. A method such as `set_data` compresses the data before it returns its future.
+        /// The length in `Stat` is the length of the compressed data. If a node has no data, a read
+        /// returns empty data.
         ///
         /// Reading data that is not a gzip stream, or is larger than 64 MiB when decompressed,
         /// fails with `InvalidData`.

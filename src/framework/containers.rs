@@ -22,6 +22,9 @@ use super::resends::Resends;
 
 /// How often in a row a server may close the connection instead of replying to the probe for
 /// containers. After that, the client assumes that the server does not support containers.
+///
+/// The limit is lower than that of [`Resends`], because such a server costs the session a connection
+/// for each probe.
 const LOST_REPLIES_MAX: u32 = 3;
 
 impl Client {

@@ -66,7 +66,7 @@ impl Client {
     /// and continues, so a node that another client recreates at that moment is deleted as well. If
     /// a transaction was in flight, the later ones have half its size. An
     /// [anchor](crate::manual::recipes#data-at-or-above-a-recipe) is deleted only together with its
-    /// parent.
+    /// parent, and does not count towards the 500 nodes.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
@@ -78,9 +78,9 @@ impl Client {
     /// # Errors
     /// `NoNode` if the node did not exist when this method was called; `NotEmpty` if other clients
     /// keep creating children; `NoAuth`, with the path of the node that cannot be deleted or
-    /// listed; `BadArguments` for the root or an anchor, before anything is sent; `ConnectionLoss` after 20
-    /// lost connections without progress; the end of the session. If a part of the tree may have
-    /// been deleted, the [`Outcome`] is `Unknown`.
+    /// listed; `BadArguments` for the root or an anchor, before anything is sent; `ConnectionLoss`
+    /// after 20 lost connections without progress; the end of the session. If a part of the tree
+    /// may have been deleted, the [`Outcome`] is `Unknown`.
     ///
     /// # Cancel safety
     /// If the future is dropped, requests that are already queued are still executed; the other

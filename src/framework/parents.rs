@@ -64,7 +64,8 @@ pub enum Parents {
 /// # Whole paths and trees
 impl Client {
     /// Creates a node, as [`create`](Self::create) does, and also its missing ancestors. The new
-    /// ancestors have no data, and have the default ACL of this client.
+    /// ancestors have no data, and have the default ACL of this client. A container has that ACL
+    /// [with marks](crate::manual::recipes#data-at-or-above-a-recipe).
     ///
     /// The client first tries to create the node itself. If its parent exists, no other request is
     /// needed. Otherwise one round trip finds the deepest ancestor that exists, and a second one
@@ -145,7 +146,7 @@ impl Client {
     /// client creates or deletes them at the same time. The client needs no permission to read the
     /// existing ancestors: if the server refuses a read with `NoAuth`, this also shows that the
     /// ancestor exists. The lookups follow a [`sync`](Self::sync), so they show all earlier
-    /// deletions, except at a read-only server.
+    /// deletions, except at a read-only server. Adding an anchor takes several more round trips.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {

@@ -120,7 +120,8 @@ impl<T: Serialize + DeserializeOwned> Typed<T> {
     /// - changes the elements of their array, other than by appending or by clearing it;
     /// - puts their object unchanged at another place, or removes it and adds another one;
     /// - changes which fields their object has, together with a string in its first field, which is
-    ///   how a tagged enum gets another variant.
+    ///   how a tagged enum gets another variant;
+    /// - removes the first field of their object, and adds another one.
     ///
     /// JSON shows no more than that. So if `change` overwrites an object in another way, for example
     /// by one that it has moved and edited, the new object gets the keys of its place. Give your type

@@ -24,8 +24,8 @@ use crate::types::path;
 #[derive(Clone)]
 pub struct CleanupOp(Arc<dyn Fn(Client) -> BoxFuture<'static, Option<Op>> + Send + Sync>);
 
-/// An ephemeral node of this session that the application has given up. A node is never deleted
-/// while a handle has the [`Ownership`](super::Ownership) of its path.
+/// A node that this session has created, and that the application has given up. A node is never
+/// deleted while a handle has the [`Ownership`](super::Ownership) of its path.
 #[must_use = "the node is deleted only after `sweep`"]
 pub struct OrphanNode {
     pub(super) client: Client,
