@@ -252,7 +252,7 @@ impl PeriodicJob {
     pub fn run_until<E, F, W, S>(
         &self,
         stop: S,
-        mut work: W,
+        work: W,
     ) -> impl Future<Output = Result<(), RecipeError>> + use<E, F, W, S>
     where
         E: Display,
@@ -262,13 +262,7 @@ impl PeriodicJob {
     {
         let job = self.clone();
         with_stop_signal(stop, |stopping| async move {
-            let mut has_begun = false;
-            let begin_work = |period, term| {
-                has_begun = true;
-                work(period, term)
-            };
-            let ended = yield_on_error(Runner::new(job, stopping)).await?.run(begin_work).await;
-            ended.map_err(|error| error.unknown_if(has_begun))
+            yield_on_error(Runner::new(job, stopping)).await?.run(work).await
         })
     }
 }

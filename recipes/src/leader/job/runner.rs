@@ -54,6 +54,8 @@ pub(super) struct Runner {
     interruption: Interruption<RecipeError>,
     report: JobReport,
     retry: Retry,
+    /// Whether the work was called. From then on, the outcome of each error is unknown.
+    has_called_work: bool,
     /// The newest attempt of this instance, unless it has succeeded.
     failed: Option<FailedAttempt>,
     /// The newest usable checkpoint that this instance has read, unless it was deleted since.
@@ -132,6 +134,7 @@ impl Runner {
             interruption,
             report,
             retry: Retry::default(),
+            has_called_work: false,
             failed: None,
             previous: None,
             has_had_checkpoint: false,
@@ -162,7 +165,9 @@ impl Runner {
                 Err(error) => tokio::select! {
                     biased;
                     _ = stopping.wait_for(|stop| *stop) => return Ok(()),
-                    recovered = self.recover(error) => recovered?,
+                    recovered = self.recover(error) => {
+                        recovered.map_err(|error| error.unknown_if(self.has_called_work))?;
+                    }
                 },
             }
         }
@@ -305,6 +310,7 @@ impl Runner {
         // The closure is called inside the future, so that its panic is caught, too.
         let working = AssertUnwindSafe(lock_order::independent(async {
             let range = system_time(period.start)..system_time(period.end);
+            self.has_called_work = true;
             // With `#`, libraries such as anyhow include the causes.
             work(range, term).await.map_err(|error| Failure::Error(format!("{error:#}")))
         }));
