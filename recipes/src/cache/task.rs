@@ -2,12 +2,11 @@
 //! that the mirror requests.
 
 use std::convert::Infallible;
-use std::future::pending;
 use std::mem::DropGuard;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{BoxFuture, FutureExt};
+use futures::future::{BoxFuture, FutureExt, OptionFuture};
 use futures::stream::{FuturesUnordered, StreamExt};
 use znode::__private::refusals::Refusals;
 use znode::__private::{ClientInternals, check_permissions};
@@ -168,11 +167,11 @@ async fn follow_session(shared: &Shared, session: &Session) -> Result<Infallible
                 }
                 in_flight.push(probe(session.clone(), shared.path.clone()).boxed());
             }
-            () = timer_elapsed(&mut resync_timer) => {
+            Some(()) = OptionFuture::from(resync_timer.as_mut()) => {
                 resync_timer = None;
                 shared.lock().mirror.reread_stale();
             }
-            () = timer_elapsed(&mut check_timer) => {
+            Some(()) = OptionFuture::from(check_timer.as_mut()) => {
                 check_timer = None;
                 in_flight.push(check_denied(session.client.clone(), denied.next_check()).boxed());
             }
@@ -319,14 +318,6 @@ async fn add_watch(shared: &Shared, client: &Client) -> Result<PersistentWatcher
     };
     let result = client.retry_idempotent(|| client.add_watch(&shared.path, mode)).await;
     result.map_err(|error| RecipeError::client(&shared.path, error))
-}
-
-/// Waits until the timer fires. Waits forever if there is no timer.
-async fn timer_elapsed(timer: &mut Option<BoxFuture<'_, ()>>) {
-    match timer {
-        Some(timer) => timer.await,
-        None => pending().await,
-    }
 }
 
 /// Finds those of the nodes whose reads may no longer be denied.

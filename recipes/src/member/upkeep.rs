@@ -1,10 +1,9 @@
 //! The task that maintains a node, in one session after the other.
 
-use std::future::pending;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use tokio::sync::oneshot;
 use znode::{Client, ErrorKind, Parents, SessionId};
 
@@ -132,17 +131,13 @@ impl Upkeep {
         mut maintainer: Maintainer,
         remove_rx: oneshot::Receiver<()>,
     ) -> Result<(), RecipeError> {
-        let mut removal_requested = pin!(async move {
-            if remove_rx.await.is_err() {
-                // The handle was dropped, which also aborts this task.
-                pending::<()>().await;
-            }
-        });
+        // An error means that the handle was dropped, which also aborts this task.
+        let mut removal_requested = remove_rx.fuse();
 
         tokio::select! {
             biased;
             () = self.sessions.until_opened() => {}
-            () = &mut removal_requested => {
+            Ok(()) = &mut removal_requested => {
                 // Without a session, there is no ephemeral node to delete.
                 if self.spec.lifetime == Lifetime::Ephemeral {
                     return Ok(());
@@ -158,7 +153,7 @@ impl Upkeep {
 
             let result = tokio::select! {
                 biased;
-                () = &mut removal_requested => return self.remove(maintainer).await,
+                Ok(()) = &mut removal_requested => return self.remove(maintainer).await,
                 result = self.maintain_in_session(&mut maintainer) => result,
             };
             if let Err(error) = result {

@@ -1,10 +1,9 @@
 //! `Participation`: the background task of a member of a partitioner. With a supervisor, the member
 //! joins again in each new session.
 
-use std::future::pending;
-use std::pin::pin;
 use std::sync::Arc;
 
+use futures::FutureExt;
 use tokio::sync::oneshot;
 use znode::{Client, Error, ErrorKind};
 
@@ -53,17 +52,13 @@ impl Participation {
     pub(super) async fn run(self, leave_rx: oneshot::Receiver<()>) -> Result<(), RecipeError> {
         let Self { member, mut interruption, mut allocator, end_on_drop } = self;
         let shared = &end_on_drop.0;
-        let mut leave_requested = pin!(async move {
-            if leave_rx.await.is_err() {
-                // The share was dropped, which also aborts this task.
-                pending::<()>().await;
-            }
-        });
+        // An error means that the share was dropped, which also aborts this task.
+        let mut leave_requested = leave_rx.fuse();
 
         loop {
             let error = tokio::select! {
                 biased;
-                () = &mut leave_requested => {
+                Ok(()) = &mut leave_requested => {
                     shared.end(None);
                     return leave_party(&member, interruption.sessions(), Some(allocator)).await;
                 }
@@ -78,7 +73,7 @@ impl Participation {
 
             let rejoined = tokio::select! {
                 biased;
-                () = &mut leave_requested => {
+                Ok(()) = &mut leave_requested => {
                     shared.end(None);
                     return leave_party(&member, interruption.sessions(), None).await;
                 }
