@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::assignment::{Division, Members};
 
 /// All parts of a partitioner, and the state of each for this member.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Plan {
     parts: BTreeSet<Arc<str>>,
     /// The parts that the most recent division has assigned to this member.
@@ -31,15 +31,7 @@ pub(super) struct Plan {
 impl Plan {
     /// Creates the plan of a member that has no parts, and to which none are assigned.
     pub(super) fn new(parts: BTreeSet<Arc<str>>) -> Self {
-        Self {
-            parts,
-            assigned: BTreeSet::new(),
-            held: BTreeSet::new(),
-            kept: BTreeSet::new(),
-            requested: BTreeSet::new(),
-            missing: BTreeSet::new(),
-            unneeded: BTreeSet::new(),
-        }
+        Self { parts, ..Self::default() }
     }
 
     pub(super) fn assigned(&self) -> &BTreeSet<Arc<str>> {
