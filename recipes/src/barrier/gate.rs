@@ -266,8 +266,7 @@ impl Gate {
                 Ok(Some(czxid)) if czxid == closed_at => {}
                 // The barrier was opened. If another client has closed it since, it stays closed.
                 Ok(_) => return Ok(()),
-                Err(error) if may_be_done => return Err(error.but_unknown()),
-                Err(error) => return Err(error),
+                Err(error) => return Err(error.unknown_if(may_be_done)),
             }
         }
     }

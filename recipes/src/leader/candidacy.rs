@@ -22,7 +22,7 @@ use crate::lock::acquire::LockQueue;
 use crate::lock::wait::{Wait, granted};
 use crate::node::candidate_nodes::CandidateNodes;
 use crate::support::interruption::Interruption;
-use crate::support::runtime::AbortOnDrop;
+use crate::support::runtime::{AbortOnDrop, task_result};
 use crate::support::sessions::Sessions;
 
 /// A candidate that takes part in an election in the background; see
@@ -329,14 +329,8 @@ impl Candidacy {
         // Detached, so that the task completes even if this future is dropped.
         self.task.detach();
 
-        match self.task.await {
-            Ok(result) => result,
-            Err(error) => match error.try_into_panic() {
-                Ok(payload) => std::panic::resume_unwind(payload),
-                // The runtime is shutting down.
-                Err(_) => Err(LostReason::Closed.into()),
-            },
-        }
+        // Without a result, the runtime is shutting down.
+        task_result(self.task.await).unwrap_or_else(|| Err(LostReason::Closed.into()))
     }
 }
 

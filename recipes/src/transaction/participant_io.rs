@@ -164,11 +164,8 @@ impl ParticipantIo {
         let mut backoff = ConflictBackoff::new();
 
         loop {
-            let view = match self.read_view(needs_sync).await {
-                Ok(view) => view,
-                Err(error) if lost_replies > 0 => return Err(error.but_unknown()),
-                Err(error) => return Err(error),
-            };
+            let read = self.read_view(needs_sync).await;
+            let view = read.map_err(|error| error.unknown_if(lost_replies > 0))?;
 
             let own_vote = view.stored_vote(&self.role).and_then(|stored| stored.vote);
             let plan = match next_step(&view, &self.role, intent) {
@@ -198,10 +195,7 @@ impl ParticipantIo {
                 }
                 // Another client has written first.
                 Err(error) if is_conflict(&error) => {}
-                Err(error) if lost_replies > 0 => {
-                    return Err(self.recipe_error(error).but_unknown());
-                }
-                Err(error) => return Err(self.recipe_error(error)),
+                Err(error) => return Err(self.recipe_error(error).unknown_if(lost_replies > 0)),
             }
 
             // The next view has to show the other client's write, or whether this client's write
