@@ -10,7 +10,7 @@ use znode::{Client, CreateMode, ErrorKind, Op, Outcome, Parents, Supervisor, Ver
 use crate::error::RecipeError;
 use crate::support::per_session::{PerSession, SessionState};
 use crate::support::recipe_span::RecipeSpan;
-use crate::support::retry::RACES_MAX;
+use crate::support::retry::{RACES_MAX, none_if_no_node};
 use crate::support::short_limits::wait_or_check;
 
 /// A barrier that one client closes, and at which others wait until it is opened. The barrier is
@@ -283,13 +283,9 @@ impl Gate {
         loop {
             // This read leaves no watch if the node does not exist, but `exists` would.
             let read = self.client.retry_idempotent(|| self.client.get_data_watched(path)).await;
-            match read {
-                Ok((_, _, watcher)) => {
-                    watcher.await.map_err(|error| self.failed(error))?;
-                }
-                Err(error) if error.kind() == ErrorKind::NoNode => return Ok(()),
-                Err(error) => return Err(self.failed(error)),
-            }
+            let node = none_if_no_node(read).map_err(|error| self.failed(error))?;
+            let Some((_, _, watcher)) = node else { return Ok(()) };
+            watcher.await.map_err(|error| self.failed(error))?;
         }
     }
 

@@ -10,7 +10,7 @@ use futures::future::ready;
 use futures::stream::{BoxStream, Stream, StreamExt, iter};
 use znode::{Client, Error, ErrorKind, Stat, Zxid};
 
-use crate::support::retry::is_unreadable;
+use crate::support::retry::{empty_if_no_node, is_unreadable};
 
 /// The maximum number of children that are read at the same time.
 const READS_MAX: usize = 256;
@@ -254,10 +254,7 @@ impl Stream for MemberList {
 /// # Errors
 /// Returns the client's error if a server refuses a request or the session ends.
 pub(crate) async fn read_children(client: &Client, path: &str) -> Result<Children, Error> {
-    let names = match client.retry_idempotent(|| client.get_children(path)).await {
-        Err(error) if error.kind() == ErrorKind::NoNode => return Ok(Children::new()),
-        names => names?,
-    };
+    let names = empty_if_no_node(client.retry_idempotent(|| client.get_children(path)).await)?;
 
     iter(names)
         .map(|name| read_child(client, path, name))

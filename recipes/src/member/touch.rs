@@ -13,7 +13,7 @@ use znode::{Client, CreateMode, Error, ErrorKind, Op, Version};
 
 use crate::error::RecipeError;
 use crate::node::until_absent;
-use crate::support::retry::races;
+use crate::support::retry::{none_if_no_node, races};
 
 /// The name of the child that is written to keep its parent from expiring. Curator uses the same
 /// name.
@@ -131,11 +131,9 @@ impl Touch {
     /// missing, or has changed before its replacement.
     async fn refresh(&mut self) -> Result<bool, RecipeError> {
         let client = &self.client;
-        let (data, stat) = match client.retry_idempotent(|| client.get_data(&self.path)).await {
-            Ok(child) => child,
-            Err(error) if error.kind() == ErrorKind::NoNode => return Ok(false),
-            Err(error) => return Err(self.recipe_error(error)),
-        };
+        let read = client.retry_idempotent(|| client.get_data(&self.path)).await;
+        let child = none_if_no_node(read).map_err(|error| self.recipe_error(error))?;
+        let Some((data, stat)) = child else { return Ok(false) };
         if stat.is_ephemeral() {
             return Err(RecipeError::foreign(
                 &self.path,

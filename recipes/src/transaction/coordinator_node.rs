@@ -7,7 +7,7 @@ use znode::__private::{ClientInternals, OrphanNode, SendMark, find_own};
 use znode::{Client, Error, ErrorKind, Op, Version};
 
 use crate::node::sweep_refused;
-use crate::support::retry::ConflictBackoff;
+use crate::support::retry::{ConflictBackoff, none_if_no_node};
 
 /// The prefix of a coordinator's node name. A GUID follows.
 pub(super) const COORDINATOR_PREFIX: &str = "coordinator";
@@ -160,11 +160,8 @@ pub(super) async fn delete_child(client: &Client, path: &str) -> Result<(), Erro
     let (parent, name) = znode::path::split(path).unwrap_or(("/", path));
     let mut backoff = ConflictBackoff::new();
     loop {
-        let children = match client.retry_idempotent(|| client.get_children(parent)).await {
-            Ok(children) => children,
-            Err(error) if error.kind() == ErrorKind::NoNode => return Ok(()),
-            Err(error) => return Err(error),
-        };
+        let listed = client.retry_idempotent(|| client.get_children(parent)).await;
+        let Some(children) = none_if_no_node(listed)? else { return Ok(()) };
 
         let check_sibling_or_delete_parent = match children.iter().find(|child| *child != name) {
             Some(sibling) => Op::check(znode::path::join(parent, sibling), Version::ANY),

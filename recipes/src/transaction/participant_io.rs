@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::future::{join_all, join3};
 use znode::__private::{ClientInternals, LOST_REPLIES_MAX, RetryBackoff};
 use znode::{Client, Error, ErrorKind, Op, OpResult, Outcome, Stat, Version};
@@ -16,7 +17,7 @@ use crate::support::debug::debug_fields;
 use crate::support::retry::{ConflictBackoff, none_if_no_node};
 
 /// The data and the stat of a node, or `None` if the node does not exist.
-pub(super) type NodeData = Option<(Vec<u8>, Stat)>;
+pub(super) type NodeData = Option<(Bytes, Stat)>;
 
 /// Sends the requests of one participant, or of the coordinator, in a transaction.
 #[derive(Clone)]
@@ -256,7 +257,7 @@ impl ParticipantIo {
     /// read, the caller has to read everything again. So no child node is older than the decision
     /// in the transaction's node, which is returned without another check.
     async fn read_nodes(&self) -> Result<(NodeData, NodeData, Vec<NodeData>), Error> {
-        let read_transaction = async { none_if_missing(self.client.get_data(&self.path).await) };
+        let read_transaction = async { none_if_no_node(self.client.get_data(&self.path).await) };
         let read_coordinator = async {
             match *self.role {
                 TransactionRole::Coordinator => read_node(&self.client, &self.own_node).await,
@@ -383,13 +384,7 @@ pub(super) fn decode_record(path: &str, data: &[u8], stat: &Stat) -> Result<Reco
 /// # Errors
 /// Returns the client's error if a server refuses the request or the session ends.
 pub(super) async fn read_node(client: &Client, path: &str) -> Result<NodeData, Error> {
-    none_if_missing(client.retry_idempotent(|| client.get_data(path)).await)
-}
-
-/// Converts the result of reading a node: the error `NoNode` becomes `None`.
-fn none_if_missing(read: Result<(impl AsRef<[u8]>, Stat), Error>) -> Result<NodeData, Error> {
-    let node = none_if_no_node(read)?;
-    Ok(node.map(|(data, stat)| (data.as_ref().to_vec(), stat)))
+    none_if_no_node(client.retry_idempotent(|| client.get_data(path)).await)
 }
 
 /// Returns whether a write was refused because another client has changed or deleted a node since
