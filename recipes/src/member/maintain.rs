@@ -4,7 +4,7 @@ use std::future::pending;
 use std::sync::Arc;
 
 use znode::__private::{
-    Denials, KeptBy, LOST_REPLIES_MAX, Resends, allow_data, find_own, is_transient_for_write,
+    Denials, KeptBy, LOST_REPLIES_MAX, RetryBackoff, allow_data, find_own, is_transient_for_write,
     may_have_changed,
 };
 use znode::{
@@ -472,14 +472,11 @@ impl Maintainer {
     /// Writes new data to the node. If the node has changed since it was last read, does nothing,
     /// because the caller then reads the node again.
     async fn write(&mut self, requested: RequestedData, seen: &Stat) -> Result<(), RecipeError> {
-        let mut resends = Resends::new();
+        let mut backoff = RetryBackoff::new(0);
         let result = loop {
             match self.store(&requested, seen).await {
                 Err(error) if error.kind() == ErrorKind::Overloaded => {
-                    resends
-                        .pause(&self.client, error)
-                        .await
-                        .map_err(|error| self.recipe_error(error))?;
+                    backoff.wait(&self.client, &error).await;
                 }
                 result => break result,
             }
