@@ -86,10 +86,8 @@ impl Saves {
         let mut state = self.state.lock();
         state.newest += 1;
         state.newest_data = Some(data.into());
-        let writes = match state.unused_read {
-            Some(read) => state.catch_up(read),
-            None => vec![state.versions.next_write()],
-        };
+        let read = state.unused_read;
+        let writes = state.next_writes(read);
         let attempt = self.queue(&state, writes, data);
         drop(state);
 
@@ -138,10 +136,7 @@ impl Saves {
                 state.unused_read = read.or(state.unused_read);
                 return Err(refusal);
             }
-            let writes = match read {
-                Some(read) => state.catch_up(read),
-                None => vec![state.versions.next_write()],
-            };
+            let writes = state.next_writes(read);
             state.rewritten = state.newest;
             attempt = self.queue(&state, writes, &data);
         }
@@ -193,8 +188,10 @@ impl Saves {
 }
 
 impl State {
-    /// Returns the writes that take the node past all open ones.
-    fn catch_up(&mut self, read: VersionRead) -> Vec<Write> {
+    /// Returns the writes of an attempt. After a `read`, they take the node past all open ones.
+    fn next_writes(&mut self, read: Option<VersionRead>) -> Vec<Write> {
+        let Some(read) = read else { return vec![self.versions.next_write()] };
+
         self.catch_ups += 1;
         self.unused_read = None;
         self.versions.catch_up(read.seen_before, read.found)
