@@ -4,7 +4,7 @@ use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use futures::stream::{BoxStream, Stream, StreamExt, unfold};
+use futures::stream::{BoxStream, Stream, StreamExt, try_unfold};
 use znode::__private::yield_at_end;
 use znode::{Client, ErrorKind, OneshotWatcher, Zxid};
 
@@ -39,7 +39,6 @@ enum LastYielded {
     Nothing,
     /// The leader, or `None` if nobody led.
     Leader(Option<Leader>),
-    Error,
 }
 
 /// The properties that distinguish one leadership from another.
@@ -96,18 +95,14 @@ impl fmt::Debug for LeaderChanges {
 fn changes_in_session(
     queue: LockQueue,
 ) -> BoxStream<'static, Result<Option<Participant>, LockError>> {
-    let changes = unfold((queue, LastYielded::Nothing), |(queue, last)| async move {
-        let item = match last {
-            LastYielded::Nothing => participant::leader(&queue).await,
-            LastYielded::Leader(previous) => next_leader(&queue, previous).await,
-            LastYielded::Error => return None,
+    let changes = try_unfold((queue, LastYielded::Nothing), |(queue, last)| async move {
+        let leader = match last {
+            LastYielded::Nothing => participant::leader(&queue).await?,
+            LastYielded::Leader(previous) => next_leader(&queue, previous).await?,
         };
 
-        let last = match &item {
-            Ok(leader) => LastYielded::Leader(leader.as_ref().map(Leader::new)),
-            Err(_) => LastYielded::Error,
-        };
-        Some((item, (queue, last)))
+        let last = LastYielded::Leader(leader.as_ref().map(Leader::new));
+        Ok(Some((leader, (queue, last))))
     });
     changes.fuse().boxed()
 }
