@@ -204,9 +204,7 @@ impl Shared {
             for subscriber in state.subscribers.drain(..) {
                 subscriber.end_with(Err(error.clone()));
             }
-            if state.failure.is_none() {
-                state.failure = Some(error);
-            }
+            state.failure.get_or_insert(error);
             state.watcher.take()
         });
         // Dropping the watcher removes the watch, which does not need the lock.

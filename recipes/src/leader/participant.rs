@@ -50,9 +50,7 @@ pub(super) async fn all(queue: &LockQueue) -> Result<Vec<Participant>, LockError
 
     let mut participants = Vec::new();
     for result in join_all(reads).await {
-        if let Some(participant) = result? {
-            participants.push(participant);
-        }
+        participants.extend(result?);
     }
 
     if let Some(leader) = participants.first_mut() {

@@ -375,10 +375,8 @@ impl Maintainer {
     /// Reports that another session owns the node at the path, and logs it once for each owner. If
     /// two running processes have the same name by mistake, the second one waits forever.
     fn report_occupied(&self, owner: SessionId) {
-        let is_logged = match self.status.state() {
-            NodeState::Occupied { owner: previous } => previous == owner,
-            _ => false,
-        };
+        let state = self.status.state();
+        let is_logged = matches!(state, NodeState::Occupied { owner: logged } if logged == owner);
         if !is_logged {
             tracing::warn!(
                 session_id = %self.client.session_id(),

@@ -240,10 +240,7 @@ impl NodeStatus {
     /// # Cancel safety
     /// After the first poll, the request remains even if the future is dropped.
     pub(super) async fn request_data(&self, data: &[u8], path: &str) -> WriteResult {
-        match self.submit(data).await {
-            Ok(result) => result,
-            Err(_) => Err(RecipeError::lost(path, NOT_MAINTAINED)),
-        }
+        self.submit(data).await.map_err(|_| RecipeError::lost(path, NOT_MAINTAINED))?
     }
 
     /// Requests new data for the node. Returns the receiver of the result.

@@ -363,10 +363,7 @@ fn division_deadline(settling: Duration, first_change: Instant, now: Instant) ->
     let settled = now.checked_add(settling);
     let latest =
         settling.checked_mul(SETTLINGS_MAX).and_then(|limit| first_change.checked_add(limit));
-    match (settled, latest) {
-        (Some(settled), Some(latest)) => Some(settled.min(latest)),
-        _ => settled.or(latest),
-    }
+    [settled, latest].into_iter().flatten().min()
 }
 
 /// Waits until the children of `lock` are anything but the holder's `node` alone: a contender has

@@ -174,11 +174,7 @@ impl<'a> Lines<'a> {
 
     /// Consumes lines as long as they begin with `key`, and returns their values.
     fn values(&mut self, key: &str) -> Vec<String> {
-        let mut values = Vec::new();
-        while let Some(value) = self.value(key) {
-            values.push(value.to_owned());
-        }
-        values
+        std::iter::from_fn(|| self.value(key)).map(str::to_owned).collect()
     }
 
     /// Decodes the lines after `decision <verdict>`. All names in them must be `participants`.
