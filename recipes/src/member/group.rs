@@ -174,8 +174,9 @@ impl Group {
     ///
     /// # Errors
     /// - `InvalidPath`, before anything is sent;
-    /// - `InvalidArgument` if the id cannot be the name of a node, or if `payload` is not empty in
-    ///   a kazoo `Party`, which stores no payloads;
+    /// - `InvalidArgument` if the id cannot be the name of a node, if `payload` is not empty in a
+    ///   kazoo `Party`, which stores no payloads, or if this session has a membership with this id
+    ///   and [another default ACL](PersistentNode#several-handles);
     /// - `Foreign` if a node with this name exists that is not ephemeral;
     /// - `Client` with the client's own error, such as `NoAuth` or the end of the session. If the
     ///   group is [supervised](Self::supervised), the end of the session is not an error: the

@@ -1,5 +1,5 @@
 //! `NodeRead`: reads the metadata, the data and the children of one node, with up to three requests
-//! one after the other.
+//! one after the other. Only the data and the children of the root can be requested together.
 
 use std::sync::Arc;
 
