@@ -5,7 +5,9 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt, join};
-use znode::__private::{ensure_parent, is_transient_for_write, with_advice, with_known_hashes};
+use znode::__private::{
+    RetryBackoff, ensure_parent, is_transient_for_write, with_advice, with_known_hashes,
+};
 use znode::{Client, Error, ErrorKind, Parents};
 
 use super::removal::{Removal, failed_with};
@@ -149,7 +151,8 @@ impl SessionSimpleQueue {
     async fn remove(&self, item: &Candidate) -> Result<Option<Vec<u8>>, RecipeError> {
         let client = &self.paths.client;
         let path = self.paths.item(&item.position.name);
-        let mut backoff = ConflictBackoff::new();
+        let mut conflict_backoff = ConflictBackoff::new();
+        let mut retry_backoff = RetryBackoff::new(1);
         loop {
             // A cancelled call needs the ACL to put the item back.
             let (read, acl) = join(
@@ -199,11 +202,18 @@ impl SessionSimpleQueue {
                 }
                 // Another client has changed the item since it was read: read it again.
                 Err(error) if failed_with(&error, ErrorKind::BadVersion, Some(0)) => {}
-                Err(error) if error.client_error().is_some_and(Error::is_safe_to_retry) => {}
+                // A removal without a witness was throttled, or was not sent.
+                Err(ref error)
+                    if let Some(cause) = error.client_error()
+                        && cause.is_safe_to_retry() =>
+                {
+                    retry_backoff.wait(client, cause).await;
+                    continue;
+                }
                 Err(error) => return Err(error),
             }
 
-            backoff.next(client).await;
+            conflict_backoff.next(client).await;
         }
     }
 
