@@ -6,10 +6,8 @@ use std::sync::Arc;
 use super::acquire::LockQueue;
 use super::wait::Wait;
 use crate::error::LockError;
-use crate::guard::lock_order::HeldLock;
-use crate::guard::{Guard, GuardParams, LostReason};
+use crate::guard::{Guard, LostReason};
 use crate::node::Mode;
-use crate::node::queue_node::QueueNode;
 
 /// The [`Guard`] of a [`ReadWriteLock`](crate::ReadWriteLock) that is held for reading. Other
 /// readers can hold the lock at the same time.
@@ -223,7 +221,7 @@ async fn upgrade_task(guard: Guard, queue: LockQueue) -> Result<Upgrade, LockErr
     read_node.remove().await.map_err(|error| queue.exchange_error(error))?;
 
     let queue = LockQueue { mode: Mode::Exclusive, ..queue };
-    let guard = successor_guard(&queue, write_node, held_lock);
+    let guard = queue.guard(write_node, None, held_lock);
     Ok(Upgrade::Done(WriteGuard { guard, queue }))
 }
 
@@ -233,20 +231,6 @@ async fn downgrade_task(guard: Guard, queue: LockQueue) -> Result<ReadGuard, Loc
     let read_node = queue.downgrade(write_node).await?;
 
     let queue = LockQueue { mode: Mode::Shared, ..queue };
-    let guard = successor_guard(&queue, read_node, held_lock);
+    let guard = queue.guard(read_node, None, held_lock);
     Ok(ReadGuard { guard, queue })
-}
-
-/// Creates the guard of a queue node that has replaced an older queue node of this client.
-fn successor_guard(queue: &LockQueue, node: QueueNode, held_lock: HeldLock) -> Guard {
-    let params = GuardParams {
-        lock: Arc::clone(&queue.path),
-        kind: queue.kind,
-        writer: &queue.writer,
-        mode: queue.mode,
-        options: &queue.options,
-        died: None,
-        held_lock,
-    };
-    Guard::new(node, params)
 }
