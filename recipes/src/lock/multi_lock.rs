@@ -286,16 +286,13 @@ async fn acquire_all(mut queues: Vec<Arc<LockQueue>>, wait: Wait) -> Result<Mult
             acquired = queue.acquire(wait) => acquired,
         };
 
-        match acquired {
-            Ok(Some(guard)) => {
+        let busy = || LockError::would_block(&queue.path);
+        match acquired.and_then(|guard| guard.ok_or_else(busy)) {
+            Ok(guard) => {
                 // The caller may never get this guard. The next holder must then still find the
                 // tombstone of a previous holder that has died.
                 guard.keep_previous_tombstone(true);
                 held.0.push(guard);
-            }
-            Ok(None) => {
-                release_acquired(held).await;
-                return Err(LockError::would_block(&queue.path));
             }
             Err(error) => {
                 release_acquired(held).await;
@@ -349,7 +346,7 @@ impl MultiGuard {
     /// # Cancel safety
     /// The future can be dropped, and the method called again.
     pub async fn lost(&self) -> LostReason {
-        any_lost(self.iter().collect::<Vec<_>>().into_iter()).await
+        any_lost(self).await
     }
 
     /// Runs `work` while all locks are held, and drops the work as soon as one of the locks is
