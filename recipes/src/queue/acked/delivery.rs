@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use znode::__private::{
     ClientInternals, LOST_REPLIES_MAX, RetryBackoff, SendMark, find_own, is_transient_for_write,
 };
-use znode::{Client, CreateMode, Error, ErrorKind, Op, OpResult, Outcome, Stat, Version};
+use znode::{CreateMode, Error, ErrorKind, Op, OpResult, Outcome, Stat, Version};
 
 use super::claim;
 use super::handle::Queue;
@@ -266,10 +266,9 @@ impl Delivery {
     }
 
     async fn remove(mut self, operations: Vec<Op>) -> Result<(), RecipeError> {
-        let client = self.paths.client.clone();
         // This outcome is reported if the removal returns an error.
         self.set_outcome(DeliveryOutcome::Failed);
-        let removed = self.remove_with(&client, &operations).await;
+        let removed = self.remove_with(&operations).await;
         removed.map_err(|error| error.in_call("ack", self.path()))?;
         self.set_outcome(DeliveryOutcome::Acked);
         Ok(())
@@ -277,11 +276,7 @@ impl Delivery {
 
     /// Deletes the item and the claim, and executes `operations`, in one transaction. Returns the
     /// results of the transaction, or none if its reply was lost.
-    async fn remove_with(
-        &mut self,
-        client: &Client,
-        operations: &[Op],
-    ) -> Result<Vec<OpResult>, RecipeError> {
+    async fn remove_with(&mut self, operations: &[Op]) -> Result<Vec<OpResult>, RecipeError> {
         self.report_release();
         let ops: Vec<Op> = self.deletions().into_iter().chain(operations.iter().cloned()).collect();
 
@@ -294,6 +289,7 @@ impl Delivery {
                 break error;
             }
 
+            let client = &self.paths.client;
             let sent_at = SendMark::new(client);
             let error = match client.multi(ops.iter().cloned()).await {
                 Ok(results) => {
@@ -306,7 +302,7 @@ impl Delivery {
             if is_transient_for_write(&error) && error.outcome() != Outcome::Unknown {
                 // The item was not removed, and this worker still has the claim to it. An error
                 // would return the item to the queue, although it is processed.
-                backoff.wait(&self.paths.client, &error).await;
+                backoff.wait(client, &error).await;
                 continue;
             }
 

@@ -62,8 +62,7 @@ impl Delivery {
             names.push(name);
         }
 
-        let client = self.paths.client.clone();
-        self.remove_with(&client, &creations).await?;
+        self.remove_with(&creations).await?;
 
         // A new list for each batch would make the bytes grow with the square of their number.
         for position in names.iter().filter_map(|name| self.paths.order.position(name)) {

@@ -124,8 +124,7 @@ impl Delivery {
     /// Removes the item, and executes `ops` in the same transaction. Returns their results, or none
     /// if the reply was lost.
     pub(crate) async fn commit(&mut self, ops: &[Op]) -> Result<Vec<OpResult>, Failure> {
-        let client = self.paths.client.clone();
-        let error = match self.remove_with(&client, ops).await {
+        let error = match self.remove_with(ops).await {
             Ok(results) if results.is_empty() => {
                 return self.check_queue().await.map(|()| results).map_err(Failure::Final);
             }
