@@ -11,6 +11,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 pub(crate) use self::downgrade::Downgrade;
+pub(crate) use self::foreign::strip_uuid;
 use self::foreign::{Foreign, split_sequential};
 use super::layout::{Layout, NameOptions};
 use super::mode::Mode;

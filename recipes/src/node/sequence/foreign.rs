@@ -60,7 +60,7 @@ fn has_id_after(stem: &str, prefix: &str) -> bool {
 }
 
 /// Returns the rest of a text that begins with a UUID.
-pub(super) fn strip_uuid(text: &str) -> Option<&str> {
+pub(crate) fn strip_uuid(text: &str) -> Option<&str> {
     let (uuid, rest) = text.split_at_checked(UUID_LEN)?;
     let is_uuid = uuid.bytes().enumerate().all(|(index, byte)| match index {
         8 | 13 | 18 | 23 => byte == b'-',

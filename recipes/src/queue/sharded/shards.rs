@@ -7,12 +7,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::error::RecipeError;
+use crate::node::sequence::strip_uuid;
 use crate::queue::format::names::Order;
 
 /// The prefix of a shard's name. A UUID follows.
 const PREFIX: &str = "queue-";
-/// The number of characters in each group of a UUID.
-const GROUPS: [usize; 5] = [8, 4, 4, 4, 12];
 
 /// If another client holds the latch, this client puts `limit / RETRY_DIVISOR` items before it
 /// tries to add a shard again. The other client usually adds its shard at once.
@@ -56,8 +55,8 @@ impl Child {
         const ORDERS: [Order; 4] = [Order::Put, Order::Priority, Order::Due, Order::Id];
 
         match name.strip_prefix(PREFIX) {
-            Some(uuid) if is_uuid(uuid) => Self::Shard,
-            _ if ORDERS.iter().any(|order| order.position(name).is_some()) => Self::Item,
+            Some(uuid) if strip_uuid(uuid) == Some("") => Self::Shard,
+            _ if ORDERS.iter().any(|order| order.is_item_name(name)) => Self::Item,
             _ => Self::Other,
         }
     }
@@ -66,17 +65,6 @@ impl Child {
 /// Returns the name of a new shard. `guid` is a new UUID.
 pub(super) fn shard_name(guid: &str) -> String {
     format!("{PREFIX}{guid}")
-}
-
-fn is_uuid(text: &str) -> bool {
-    let mut groups = text.split('-');
-    for len in GROUPS {
-        let Some(group) = groups.next() else { return false };
-        if group.len() != len || !group.chars().all(|c| c.is_ascii_hexdigit()) {
-            return false;
-        }
-    }
-    groups.next().is_none()
 }
 
 impl Shards {
