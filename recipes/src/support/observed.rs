@@ -7,7 +7,7 @@ use tokio::sync::Notify;
 use znode::__private::Mutex;
 
 /// A value behind a mutex. Tasks can wait until it changes.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Observed<T> {
     value: Mutex<T>,
     changed: Notify,

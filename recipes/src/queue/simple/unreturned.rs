@@ -3,18 +3,15 @@
 
 use std::collections::VecDeque;
 
-use tokio::sync::Notify;
-use znode::__private::{ClientInternals, Mutex};
+use znode::__private::ClientInternals;
 use znode::{Client, Outcome};
 
 use crate::error::RecipeError;
+use crate::support::observed::Observed;
 
 /// The items of a handle and its clones, in all their sessions. Dropping it logs their loss.
 #[derive(Debug, Default)]
-pub(super) struct Unreturned {
-    items: Mutex<VecDeque<Item>>,
-    added: Notify,
-}
+pub(super) struct Unreturned(Observed<VecDeque<Item>>);
 
 struct Item {
     path: String,
@@ -42,8 +39,7 @@ impl Unreturned {
             return item.report_loss();
         }
 
-        self.items.lock().push_back(item);
-        self.added.notify_waiters();
+        self.0.change(|items| items.push_back(item));
     }
 
     /// Waits for an item. Fails if another worker could get that item, too.
@@ -51,25 +47,18 @@ impl Unreturned {
     /// # Cancel safety
     /// Cancel safe: no item is lost.
     pub(super) async fn pop(&self) -> Result<Vec<u8>, RecipeError> {
-        loop {
-            // Created before the check, so that no item is missed.
-            let added = self.added.notified();
-            let first = self.items.lock().pop_front();
-            match first {
-                Some(item) if item.error.outcome() == Outcome::Unknown => {
-                    item.report_loss();
-                    return Err(item.error);
-                }
-                Some(item) => return Ok(item.data),
-                None => added.await,
-            }
+        let item = self.0.until(VecDeque::pop_front).await;
+        if item.error.outcome() == Outcome::Unknown {
+            item.report_loss();
+            return Err(item.error);
         }
+        Ok(item.data)
     }
 }
 
 impl Drop for Unreturned {
     fn drop(&mut self) {
-        self.items.lock().iter().for_each(Item::report_loss);
+        self.0.lock().iter().for_each(Item::report_loss);
     }
 }
 
