@@ -1,6 +1,5 @@
 //! Runs a future as long as a lock is held.
 
-use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -12,6 +11,7 @@ use znode::__private::SpendBudget;
 use super::lost::Lost;
 use super::validity::Validity;
 use crate::error::{LockError, LostReason};
+use crate::support::debug::debug_fields;
 
 /// A future that runs some work, and drops the work when the lock is lost; see
 /// [`Guard::run`](crate::Guard::run).
@@ -83,8 +83,4 @@ impl<F: Future> Future for Run<F> {
     }
 }
 
-impl<F> fmt::Debug for Run<F> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Run").field("lock", &self.lock).finish_non_exhaustive()
-    }
-}
+debug_fields!(Run<F>: lock);

@@ -14,6 +14,7 @@ use znode::{State, StateStream};
 
 use super::lost::{Asker, Lost, LostReason};
 use super::validity::Validity;
+use crate::support::debug::debug_fields;
 use crate::support::runtime::now;
 
 /// The state of a lock, as far as its holder can know it.
@@ -171,11 +172,7 @@ pub(crate) fn remaining(until: Instant) -> Duration {
     Duration::from_millis(u64::try_from(left.as_millis()).unwrap_or(u64::MAX))
 }
 
-impl fmt::Debug for GuardStates {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("GuardStates").field("last", &self.last).finish_non_exhaustive()
-    }
-}
+debug_fields!(GuardStates: last);
 
 #[cfg(test)]
 mod tests {

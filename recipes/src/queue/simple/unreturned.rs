@@ -7,6 +7,7 @@ use znode::__private::ClientInternals;
 use znode::{Client, Outcome};
 
 use crate::error::RecipeError;
+use crate::support::debug::debug_fields;
 use crate::support::observed::Observed;
 
 /// The items of a handle and its clones, in all their sessions. Dropping it logs their loss.
@@ -70,9 +71,5 @@ impl Item {
     }
 }
 
-/// The data may be a secret.
-impl std::fmt::Debug for Item {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Item").field("path", &self.path).finish_non_exhaustive()
-    }
-}
+// The data may be a secret.
+debug_fields!(Item: path);
