@@ -46,7 +46,6 @@ impl HeldLock {
 mod imp {
     use std::collections::{BTreeMap, BTreeSet};
     use std::hash::{DefaultHasher, Hash, Hasher};
-    use std::sync::MutexGuard;
     use std::sync::atomic::{AtomicU64, Ordering};
     use std::thread;
     use znode::__private::Mutex;
@@ -131,7 +130,7 @@ mod imp {
 
     pub(super) fn check(client: &Client, lock: &str) {
         let caller = Caller::current();
-        let mut orders = orders();
+        let mut orders = ORDERS.lock();
 
         if orders.holds(caller, lock) && client.session_local::<Warned>().should_warn(lock) {
             tracing::warn!(
@@ -164,7 +163,7 @@ mod imp {
 
     impl HeldLock {
         pub(super) fn held(client: &Client, lock: String) -> Self {
-            let mut orders = orders();
+            let mut orders = ORDERS.lock();
             orders.grants += 1;
             let number = orders.grants;
             let caller = Caller::current();
@@ -177,7 +176,7 @@ mod imp {
     impl Drop for HeldLock {
         fn drop(&mut self) {
             let Self(caller, number) = *self;
-            let mut orders = orders();
+            let mut orders = ORDERS.lock();
             if let Some((_, lock)) = orders.held.remove(&(caller, number)) {
                 orders.by_lock.remove(&(caller, lock, number));
             }
@@ -245,10 +244,6 @@ mod imp {
             }
             false
         }
-    }
-
-    fn orders() -> MutexGuard<'static, LockOrders> {
-        ORDERS.lock()
     }
 
     #[cfg(test)]

@@ -275,13 +275,13 @@ impl QueueNode {
 
     /// Returns the name of the node, which is the last component of its path.
     pub(crate) fn name(&self) -> &str {
-        name(self.path())
+        znode::path::name(self.path())
     }
 
     /// Returns the prefix that the names of all nodes of this handle share, and that no other
     /// handle uses.
     pub(crate) fn stem(&self) -> &str {
-        name(&self.node.prefix[..self.node.guid_tail_at])
+        znode::path::name(&self.node.prefix[..self.node.guid_tail_at])
     }
 
     /// Returns the path of the parent, whose children are the queue nodes of all contenders.
@@ -318,7 +318,7 @@ impl QueueNode {
 
     /// Returns the path of another child of the same parent, given the name of that child.
     pub(crate) fn sibling(&self, name: &str) -> String {
-        self.node.child(name)
+        znode::path::join(self.parent(), name)
     }
 
     /// Returns the fencing token: the `czxid` of this node, or of an earlier node that this node
@@ -607,10 +607,6 @@ impl Node {
     fn parent(&self) -> &str {
         znode::path::parent(&self.prefix).unwrap_or("/")
     }
-
-    fn child(&self, name: &str) -> String {
-        znode::path::join(self.parent(), name)
-    }
 }
 
 impl Future for DeleteReply {
@@ -622,11 +618,6 @@ impl Future for DeleteReply {
             Self::WithTombstone(reply) => Pin::new(reply).poll(cx).map_ok(|_results| ()),
         }
     }
-}
-
-/// Returns the last component of a path.
-fn name(path: &str) -> &str {
-    path.rsplit('/').next().unwrap_or(path)
 }
 
 /// Returns the twelve digits at the end of a GUID, which all layouts write in the same way.

@@ -153,7 +153,7 @@ impl SessionShards {
 
             // The names are read after the version. If another client creates the first shard after
             // that, the version changes, and the transaction below fails.
-            if !self.shard_names().await?.is_empty() {
+            if !self.search.shard_names().await?.is_empty() {
                 return Ok(());
             }
 
@@ -166,7 +166,7 @@ impl SessionShards {
                 allowed => allowed.map_err(|error| self.paths.failed(error))?,
             }
 
-            let shard = self.shard_path(&shard_name(&client.guid()));
+            let shard = self.paths.item(&shard_name(&client.guid()));
             let created = client.multi([
                 Op::set_data(path, data, stat.version),
                 Op::create(shard, "", CreateMode::Persistent),

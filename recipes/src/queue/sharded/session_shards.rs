@@ -79,7 +79,7 @@ impl SessionShards {
     pub(crate) async fn shards(&self) -> Result<BTreeMap<String, usize>, RecipeError> {
         self.check_paths()?;
         let sizes = self.read_sizes().await?;
-        Ok(sizes.into_iter().map(|(name, items)| (self.shard_path(&name), items)).collect())
+        Ok(sizes.into_iter().map(|(name, items)| (self.paths.item(&name), items)).collect())
     }
 
     pub(crate) async fn put_items(&self, items: Vec<Item>) -> Result<(), RecipeError> {
@@ -97,7 +97,7 @@ impl SessionShards {
 
         crate::queue::take::release_cancelled(self).await;
         self.paths.sync().await?;
-        let names = self.shard_names().await?;
+        let names = self.search.shard_names().await?;
         remove_each(&names, |name| async { self.shard(name).remove_after_sync(id).await }).await
     }
 
@@ -112,17 +112,12 @@ impl SessionShards {
 
     /// Reads the number of items of each shard.
     pub(super) async fn read_sizes(&self) -> Result<BTreeMap<Arc<str>, usize>, RecipeError> {
-        let names = self.shard_names().await?;
+        let names = self.search.shard_names().await?;
         let counts = names.into_iter().map(|name| async move {
             let items = self.shard(&name).item_count().await?;
             Ok((name, items))
         });
         join_all(counts).await.into_iter().collect()
-    }
-
-    /// Lists the names of the shards.
-    pub(super) async fn shard_names(&self) -> Result<Vec<Arc<str>>, RecipeError> {
-        self.search.shard_names().await
     }
 
     /// Returns the handle of a shard, which is created when it is first used. Sends no request.
@@ -134,10 +129,6 @@ impl SessionShards {
 
     fn open(&self, name: &str) -> SessionQueue {
         SessionQueue::new(self.paths.shard(name), self.dead_letters.clone())
-    }
-
-    pub(super) fn shard_path(&self, name: &str) -> String {
-        znode::path::join(self.path(), name)
     }
 
     /// Returns an error if a path is invalid, or if the claims or the leader latch are below the

@@ -8,7 +8,7 @@ use futures::future::{BoxFuture, FutureExt, join};
 use znode::__private::{
     RetryBackoff, ensure_parent, is_transient_for_write, with_advice, with_known_hashes,
 };
-use znode::{Client, Error, ErrorKind, Parents};
+use znode::{Client, ErrorKind, Parents};
 
 use super::removal::{Removal, failed_with};
 use super::unreturned::Unreturned;
@@ -136,7 +136,7 @@ impl SessionSimpleQueue {
                 Err(error) if is_unreadable(&error) => {
                     consumer.skip(&candidate.position, &path, &error);
                 }
-                Err(error) => return Err(self.failed(error)),
+                Err(error) => return Err(self.paths.failed(error)),
             }
         }
     }
@@ -169,7 +169,7 @@ impl SessionSimpleQueue {
                     self.consumer.skip(&item.position, &path, &error);
                     return Ok(None);
                 }
-                read => read.map_err(|error| self.failed(error))?,
+                read => read.map_err(|error| self.paths.failed(error))?,
             };
 
             let acl = acl.ok().filter(|(_, of)| of.czxid == stat.czxid);
@@ -227,10 +227,6 @@ impl SessionSimpleQueue {
     /// suffix.
     fn check_path(&self) -> Result<(), RecipeError> {
         znode::path::validate(self.path()).map_err(RecipeError::invalid_path)
-    }
-
-    fn failed(&self, error: Error) -> RecipeError {
-        RecipeError::client(self.path(), error)
     }
 }
 
