@@ -36,7 +36,7 @@ pub(super) enum Step {
 /// whose deletions are in flight. If each contender gave up because of such nodes, a free lock
 /// would never be granted. Such a node is deleted within a round trip. So a contender gives up when
 /// the same node was the first one in two successive looks: that node has the lock.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct GiveUpPolicy {
     limits: QueueLimits,
     /// The position in the previous look.
@@ -51,13 +51,7 @@ pub(super) struct GiveUpPolicy {
 
 impl GiveUpPolicy {
     pub(super) fn new(limits: QueueLimits) -> Self {
-        Self {
-            limits,
-            position: 0,
-            position_since: Duration::ZERO,
-            first_node: None,
-            final_looks_left: None,
-        }
+        Self { limits, ..Self::default() }
     }
 
     /// Decides what to do after a look that shows `position` nodes ahead. `waited` is the time since
