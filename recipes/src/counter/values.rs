@@ -44,8 +44,8 @@ impl<T> Values<T> {
     /// Waits for the next value. Returns `None` after an error that has ended the stream.
     ///
     /// # Errors
-    /// `InvalidValue` or `Foreign` if the data is not a valid value; `Client` with the client's own
-    /// error.
+    /// `InvalidPath`; `Foreign` if the data of a counter is not a number of its type and layout;
+    /// `Client` with the client's own error.
     ///
     /// # Cancel safety
     /// The future can be dropped, and the method called again.
