@@ -10,9 +10,9 @@ use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 
-use crate::types::mutex::Mutex;
-
 use futures::Stream;
+
+use crate::types::mutex::Mutex;
 
 /// The maximum number of events that a queue holds. A task that reads events as they arrive never
 /// lags so far behind. A stream that nobody reads uses one or two megabytes, and the memory for the

@@ -146,7 +146,8 @@ impl Discovery {
 
     /// Returns the names of all services in alphabetical order. The names come from the server to
     /// which this client is connected, so the newest changes can be missing. A service that has no
-    /// instances any more is still included for a while.
+    /// instances any more is still included for a while. If a `Static` or `Permanent` instance has
+    /// created the service's node, that node stays until the application deletes it.
     ///
     /// ```no_run
     /// # use znode_recipes::{Discovery, RecipeError};

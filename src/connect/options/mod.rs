@@ -71,7 +71,7 @@ use crate::types::secret::Secret;
 #[doc(alias("CuratorFrameworkFactory", "ZKClientConfig"))]
 #[must_use = "options do nothing until `connect`"]
 pub struct ConnectOptions {
-    /// `None` in this field and the next means that the preset may choose.
+    /// `None` here and in `leave_silent_server` means that the preset may choose.
     session_timeout: Option<Duration>,
     /// Whether the client takes part in an exploration of faults.
     pub(crate) is_explored: bool,

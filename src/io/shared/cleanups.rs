@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::types::mutex::Mutex;
-
 use tokio::sync::Notify;
+
+use crate::types::mutex::Mutex;
 
 /// How many cleanups can follow from each other. For example, a dropped share of a partitioner ends
 /// its task, which ends the task that waits for a part, which starts the deletion of a node. The

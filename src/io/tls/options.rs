@@ -87,7 +87,7 @@ impl TlsOptions {
     ///
     /// ```no_run
     /// # fn example(config: rustls::ClientConfig) {
-    /// use std::sync::{Arc, OnceLock};
+    /// use std::sync::Arc;
     ///
     /// let tls = znode::TlsOptions::from_config(Arc::new(config));
     /// # }
