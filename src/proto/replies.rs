@@ -3,7 +3,6 @@
 use std::borrow::Cow;
 
 use super::acl::AclRecord;
-use super::ids::SessionId;
 use super::stat::Stat;
 
 __record! {
@@ -112,16 +111,5 @@ __record! {
     pub struct WhoAmIReply<'a> {
         /// All identities of the connection.
         pub client_info: Vec<ClientInfoRecord<'a>>,
-    }
-}
-
-__record! {
-    /// The body of the transaction that opens a session. Only servers write it, but the tests read
-    /// it, too.
-    pub struct SessionRecord {
-        /// The id of the session.
-        pub session_id: SessionId,
-        /// The session timeout in milliseconds.
-        pub timeout_ms: i32,
     }
 }

@@ -123,9 +123,3 @@ impl FrameDecoder {
         (TappedKind::Reply { xid, zxid, error, op }, record)
     }
 }
-
-impl std::fmt::Debug for FrameDecoder {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("FrameDecoder").field("server", &self.server).finish_non_exhaustive()
-    }
-}
