@@ -6,7 +6,7 @@ use super::error_code::ErrorCode;
 use super::header::MultiHeader;
 use super::jute::{Decode, DecodeError, Decoder, Encode, JutePut};
 use super::op_code::OpCode;
-use super::replies::{Create2Reply, DataReply, ErrorReply, NamesReply, PathReply, StatReply};
+use super::replies::{Create2Reply, DataReply, NamesReply, PathReply, StatReply};
 use super::requests::{
     CheckVersionRequest, CreateRequest, CreateTtlRequest, DeleteRequest, ReadRequest,
     SetDataRequest,
@@ -161,12 +161,6 @@ impl<'a> Decode<'a> for MultiResponse<'a> {
                 return Ok(Self { results });
             }
 
-            if header.op == OpCode::Error.code() {
-                let body: ErrorReply = from.read()?;
-                results.push(MultiResult::Error(ErrorCode::from(body.error)));
-                continue;
-            }
-
             results.push(match OpCode::try_from(header.op)? {
                 OpCode::Create => MultiResult::Create(from.read::<PathReply<'_>>()?.path),
                 OpCode::Create2 => MultiResult::Create2(from.read()?),
@@ -175,6 +169,7 @@ impl<'a> Decode<'a> for MultiResponse<'a> {
                 OpCode::Check => MultiResult::Check,
                 OpCode::GetChildren => MultiResult::GetChildren(from.read()?),
                 OpCode::GetData => MultiResult::GetData(from.read()?),
+                OpCode::Error => MultiResult::Error(from.read()?),
                 _ => return Err(unknown("operation code in the results of a multi", header.op)),
             });
         }

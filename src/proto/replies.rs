@@ -88,8 +88,8 @@ __record! {
 }
 
 __record! {
-    /// The body of the reply to `addWatch`, and of the result of a failed operation in a
-    /// transaction.
+    /// The body of the reply to `addWatch`. The result of a failed operation in a transaction has
+    /// the same form.
     pub struct ErrorReply {
         /// An error code.
         pub error: i32,
