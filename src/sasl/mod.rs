@@ -176,7 +176,8 @@ impl fmt::Debug for SaslStep {
 /// assert_eq!(error.to_string(), "SASL: the ticket is old");
 /// assert!(error.source().is_some());
 /// ```
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("SASL: {what}")]
 pub struct SaslError {
     what: String,
     source: Option<Box<dyn StdError + Send + Sync>>,
@@ -215,17 +216,5 @@ impl SaslError {
     /// Returns whether another attempt may succeed.
     pub(crate) fn is_temporary(&self) -> bool {
         self.is_temporary
-    }
-}
-
-impl fmt::Display for SaslError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "SASL: {}", self.what)
-    }
-}
-
-impl StdError for SaslError {
-    fn source(&self) -> Option<&(dyn StdError + 'static)> {
-        self.source.as_deref().map(|source| source as &(dyn StdError + 'static))
     }
 }
