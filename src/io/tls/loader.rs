@@ -148,7 +148,7 @@ impl Stores {
             Some(store) => Some(Loaded::new(store, identity_parser(&provider))?),
             None => None,
         };
-        let system = if options.trusts_system() { Some(system_roots()) } else { None };
+        let system = options.trusts_system.then(system_roots);
 
         Ok(Self {
             provider,

@@ -38,14 +38,14 @@ use crate::types::secret::Secret;
 /// # Ok(())
 /// # }
 /// ```
-#[derive(Clone)]
+#[derive(Clone, Default)]
 #[must_use = "options do nothing until they are given to `ConnectOptions::tls`"]
 #[doc(alias = "ssl")]
 pub struct TlsOptions {
     /// The certificates that are trusted.
     pub(super) roots: Vec<KeyStore>,
-    #[cfg(any(feature = "tls-system-roots", feature = "tls-installed-provider"))]
-    system_roots: bool,
+    /// Whether the operating system's certificates are trusted, too.
+    pub(super) trusts_system: bool,
     /// The client's own certificate, and its key.
     pub(super) client: Option<KeyStore>,
     /// The name that all servers must have, instead of their host names.
@@ -59,26 +59,10 @@ pub struct TlsOptions {
     loader: Arc<OnceLock<Arc<Loader>>>,
 }
 
-impl Default for TlsOptions {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
 impl TlsOptions {
     /// Creates options without trusted certificates and without a client certificate.
     pub fn new() -> Self {
-        Self {
-            roots: Vec::new(),
-            #[cfg(any(feature = "tls-system-roots", feature = "tls-installed-provider"))]
-            system_roots: false,
-            client: None,
-            server_name: None,
-            accepts_common_name: false,
-            trusts_any_server: false,
-            custom_config: None,
-            loader: Arc::default(),
-        }
+        Self::default()
     }
 
     /// Creates options from a complete rustls configuration. Of the other methods of
@@ -124,7 +108,7 @@ impl TlsOptions {
     /// ```
     #[cfg(any(feature = "tls-system-roots", feature = "tls-installed-provider"))]
     pub fn system_roots(mut self) -> Self {
-        self.system_roots = true;
+        self.trusts_system = true;
         self.changed()
     }
 
@@ -225,7 +209,7 @@ impl TlsOptions {
     /// Returns whether the content of the stores can change.
     pub(super) fn can_change(&self) -> bool {
         let mut stores = self.roots.iter().chain(&self.client);
-        self.trusts_system() || stores.any(KeyStore::has_files)
+        self.trusts_system || stores.any(KeyStore::has_files)
     }
 
     /// Returns whether the client presents a certificate.
@@ -239,13 +223,6 @@ impl TlsOptions {
     /// Returns whether these options, or a copy of them, have read their stores.
     pub(super) fn is_loaded(&self) -> bool {
         self.loader.get().is_some()
-    }
-
-    pub(super) fn trusts_system(&self) -> bool {
-        #[cfg(any(feature = "tls-system-roots", feature = "tls-installed-provider"))]
-        return self.system_roots;
-        #[cfg(not(any(feature = "tls-system-roots", feature = "tls-installed-provider")))]
-        return false;
     }
 
     /// Returns these options after a change, so that their stores are read again. Copies of
