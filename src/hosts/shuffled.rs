@@ -175,9 +175,7 @@ impl Probability {
 
     /// Returns `true` with this probability.
     fn draw(self, random: &mut Random) -> bool {
-        let numerator = u64::try_from(self.of).expect("a usize fits");
-        let denominator = u64::try_from(self.out_of).expect("a usize fits");
-        random.below(denominator) < numerator
+        random.below(self.out_of as u64) < self.of as u64
     }
 
     fn complement(self) -> Self {

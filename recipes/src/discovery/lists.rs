@@ -128,9 +128,7 @@ impl ListStream {
     /// Measures how long the client is disconnected, to recognize an outage.
     fn handle_state(&mut self, state: State, now: Instant) {
         if state != State::Connected {
-            if self.disconnected_at.is_none() {
-                self.disconnected_at = Some(now);
-            }
+            self.disconnected_at.get_or_insert(now);
             return;
         }
 

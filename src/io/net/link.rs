@@ -5,9 +5,10 @@ use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
-use std::task::{Context, Poll, Waker, ready};
+use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
+use futures::FutureExt;
 use tokio::io::AsyncReadExt;
 use tokio::sync::oneshot;
 use tokio::task::coop::unconstrained;
@@ -122,10 +123,7 @@ impl Link {
         if !matches!(self, Self::Up(_)) {
             return None;
         }
-        match now_or_never(|cx| self.poll_next(cx)) {
-            Poll::Ready(event) => Some(event),
-            Poll::Pending => None,
-        }
+        now_or_never(|cx| self.poll_next(cx))
     }
 
     /// Writes the last requests of a session, as far as the transport takes them at once. Logs a
@@ -134,7 +132,7 @@ impl Link {
         let Self::Up(up) = self else { return };
         let written = now_or_never(|cx| Poll::Ready(up.poll_write(cx)));
 
-        if let Poll::Ready(Err(error)) = written {
+        if let Some(Err(error)) = written {
             tracing::warn!(
                 %session_id,
                 %error,
@@ -254,14 +252,14 @@ impl Up {
 /// Polls a function once, without waking any task later. This is for a task that will not be polled
 /// again, because its runtime is stopping. If this happens inside a task of another runtime, the
 /// limits that tokio sets for that task do not apply, so that they cannot prevent the write.
-fn now_or_never<T>(poll: impl FnMut(&mut Context<'_>) -> Poll<T>) -> Poll<T> {
-    let once = pin!(unconstrained(std::future::poll_fn(poll)));
-    once.poll(&mut Context::from_waker(Waker::noop()))
+fn now_or_never<T>(poll: impl FnMut(&mut Context<'_>) -> Poll<T>) -> Option<T> {
+    unconstrained(std::future::poll_fn(poll)).now_or_never()
 }
 
 #[cfg(test)]
 mod tests {
     use std::sync::{Arc, Mutex};
+    use std::task::Waker;
 
     use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 

@@ -22,9 +22,7 @@ where
     let mut running = FuturesUnordered::new();
     let mut errors = Vec::new();
     loop {
-        if let Some(attempt) = waiting.next() {
-            running.push(attempt);
-        }
+        running.extend(waiting.next());
 
         let ended = tokio::select! {
             biased;

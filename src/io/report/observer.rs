@@ -84,12 +84,12 @@ impl Observer {
     }
 
     pub(in crate::io) fn sent(&self, bytes: usize) {
-        self.shared.stats.bytes_sent.add(as_u64(bytes));
+        self.shared.stats.bytes_sent.add(bytes as u64);
     }
 
     /// Counts a received frame. `bytes` does not include its length field.
     pub(in crate::io) fn received(&self, bytes: usize) {
-        self.shared.stats.bytes_received.add(as_u64(bytes) + 4);
+        self.shared.stats.bytes_received.add(bytes as u64 + 4);
     }
 
     pub(in crate::io) fn notified(&self, notice: &Notice) {
@@ -190,9 +190,9 @@ impl Observer {
     /// Publishes the statistics that the session itself collects.
     pub(in crate::io) fn publish(&mut self, session_stats: SessionStats) {
         let stats = &self.shared.stats;
-        stats.in_flight.set(as_u64(session_stats.in_flight));
-        stats.waiting.set(as_u64(session_stats.waiting));
-        stats.watches.set(as_u64(session_stats.watches));
+        stats.in_flight.set(session_stats.in_flight as u64);
+        stats.waiting.set(session_stats.waiting as u64);
+        stats.watches.set(session_stats.watches as u64);
         stats.pings.set(session_stats.pings);
         stats.last_ping_us.set(as_micros(session_stats.last_ping));
         stats.last_latency_us.set(as_micros(session_stats.last_latency));
@@ -214,10 +214,6 @@ fn describe_outcome(outcome: &Result<Answer, Failure>) -> String {
     };
     let progress = if failure.sent { "no answer" } else { "not sent" };
     format!("{cause}, {progress}")
-}
-
-fn as_u64(number: usize) -> u64 {
-    u64::try_from(number).unwrap_or(u64::MAX)
 }
 
 fn as_micros(duration: Duration) -> u64 {

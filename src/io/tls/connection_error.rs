@@ -9,6 +9,7 @@ use rustls::{AlertDescription as Alert, CertificateError, Error};
 use super::explanation::explain_client_certificate;
 use crate::error::tls::{TlsError, TlsFault};
 use crate::hosts::connect_string::HostPort;
+use crate::io::net::attempt::is_closed;
 
 /// The beginning of the text that rustls reports if the server's process was killed. The rest
 /// refers programmers to the manual of rustls.
@@ -43,17 +44,15 @@ pub(super) fn explain_tls_error(
 /// Adds an explanation to the error of a connection that has ended during the TLS handshake.
 /// Returns other errors unchanged.
 pub(super) fn explain_closed_handshake(error: io::Error) -> io::Error {
-    match error.kind() {
-        io::ErrorKind::UnexpectedEof
-        | io::ErrorKind::ConnectionReset
-        | io::ErrorKind::BrokenPipe => io::Error::new(
-            error.kind(),
-            "the server closed the connection during the TLS handshake; \
-             perhaps it is a proxy whose servers are down, or this port does not use TLS: connect \
-             to the server's secureClientPort, or write tcp:// before the servers for plain text",
-        ),
-        _ => error,
+    if !is_closed(&error) {
+        return error;
     }
+    io::Error::new(
+        error.kind(),
+        "the server closed the connection during the TLS handshake; perhaps it is a proxy whose \
+         servers are down, or this port does not use TLS: connect to the server's \
+         secureClientPort, or write tcp:// before the servers for plain text",
+    )
 }
 
 fn fault(rustls_error: &Error) -> TlsFault {

@@ -152,9 +152,7 @@ struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
     fn take(&mut self, len: usize) -> Result<&'a [u8], StoreError> {
-        let (taken, rest) = self.0.split_at_checked(len).ok_or_else(truncated)?;
-        self.0 = rest;
-        Ok(taken)
+        self.0.split_off(..len).ok_or_else(truncated)
     }
 
     fn read_u32(&mut self) -> Result<u32, StoreError> {
