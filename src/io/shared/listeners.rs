@@ -1,12 +1,12 @@
 //! The listeners to a session's states and to the events of its default watcher.
 
 use std::mem;
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 use std::task::Waker;
 
 use futures::StreamExt;
 
-use super::Shared;
+use super::{Inner, Shared};
 use crate::io::event_queue::{EventReceiver, EventSender, Keep, event_queue};
 use crate::proto::{EventType, Zxid};
 use crate::session::Ending;
@@ -72,14 +72,9 @@ impl Shared {
         for (_, sender) in &inner.events {
             readers.extend(sender.push(ClientEvent::State(change)));
         }
-        let listeners: Vec<_> = inner.state_listeners.iter().filter_map(Weak::upgrade).collect();
-
-        let mut ended_states = Vec::new();
-        let mut ended_events = Vec::new();
-        if ending.is_some() {
-            ended_states = mem::take(&mut inner.states);
-            ended_events = mem::take(&mut inner.events);
-        }
+        let listeners = inner.live_listeners();
+        let ended_senders =
+            ending.map(|_| (mem::take(&mut inner.states), mem::take(&mut inner.events)));
 
         // Listeners and wakers may read the state, so they run without the lock.
         drop(inner);
@@ -91,8 +86,28 @@ impl Shared {
         }
 
         // Dropping the senders ends their streams.
-        drop(ended_states);
-        drop(ended_events);
+        drop(ended_senders);
+    }
+
+    /// Informs the listeners that the session is about to be closed, while it still exists.
+    pub(crate) fn announce_close(&self) {
+        let mut inner = self.inner.lock();
+        inner.is_closing = true;
+        let listeners = inner.live_listeners();
+
+        // Listeners may read the state, so they run without the lock.
+        drop(inner);
+        for listener in listeners {
+            listener.state_changed();
+        }
+    }
+
+    /// Informs the listeners that the client is about to be detached, while it takes requests.
+    pub(crate) fn announce_detach(&self) {
+        let listeners = self.inner.lock().live_listeners();
+        for listener in listeners {
+            listener.detaching();
+        }
     }
 
     /// Informs the listeners of the default watcher that a server has authenticated the client by
@@ -126,6 +141,12 @@ impl Shared {
         for reader in readers {
             reader.wake();
         }
+    }
+}
+
+impl Inner {
+    fn live_listeners(&self) -> Vec<Arc<dyn StateListener>> {
+        self.state_listeners.iter().filter_map(Weak::upgrade).collect()
     }
 }
 
