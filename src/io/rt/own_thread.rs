@@ -6,6 +6,7 @@
 //! [`Owner`], and the handles of such tasks have none.
 
 use std::io;
+use std::mem::DropGuard;
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Condvar, PoisonError, Weak, mpsc};
 use std::thread::{self, ThreadId};
@@ -32,9 +33,6 @@ pub(crate) struct OwnThread {
     /// Only ever dropped, so it must not keep public handles from being unwind safe.
     _stop: AssertUnwindSafe<oneshot::Sender<()>>,
 }
-
-/// Counts a session as running, and keeps its thread alive.
-pub(in crate::io) struct RunningSession(Arc<OwnThread>);
 
 /// Shared by all handles that the application can reach. Its drop waits until the sessions of the
 /// thread have ended, for at most [`WAIT_MAX`].
@@ -83,26 +81,21 @@ impl OwnThread {
         thread::current().id() == self.id
     }
 
+    /// Counts a session as running, and keeps the thread alive, until the result is dropped.
+    pub(in crate::io) fn count_session(self: Arc<Self>) -> impl Drop {
+        *self.sessions.lock() += 1;
+        DropGuard::new(self, |thread| {
+            *thread.sessions.lock() -= 1;
+            thread.session_ended.notify_all();
+        })
+    }
+
     /// Waits until all sessions have ended, for at most `timeout`. Returns whether they have.
     fn wait_for_sessions(&self, timeout: Duration) -> bool {
         let sessions = self.sessions.lock();
         let waited = self.session_ended.wait_timeout_while(sessions, timeout, |count| *count > 0);
         let (sessions, _) = waited.unwrap_or_else(PoisonError::into_inner);
         *sessions == 0
-    }
-}
-
-impl RunningSession {
-    pub(in crate::io) fn on(thread: &Arc<OwnThread>) -> Self {
-        *thread.sessions.lock() += 1;
-        Self(Arc::clone(thread))
-    }
-}
-
-impl Drop for RunningSession {
-    fn drop(&mut self) {
-        *self.0.sessions.lock() -= 1;
-        self.0.session_ended.notify_all();
     }
 }
 

@@ -3,6 +3,7 @@
 //! missing.
 
 use std::io;
+use std::mem::DropGuard;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::task::Poll;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use tokio::time::Instant;
 use super::abort_on_drop::AbortOnDrop;
 use super::clock::now_in;
 use super::file_reads::read_files;
-use super::own_thread::{OwnThread, Owner, RunningSession};
+use super::own_thread::{OwnThread, Owner};
 use super::task::boxed_task;
 use super::timer::Timer;
 use crate::io::shared::Shared;
@@ -35,14 +36,10 @@ pub struct Elapsed;
 struct Inner {
     handle: Handle,
     thread: Option<Arc<OwnThread>>,
-    /// The number of [`LiveTask`]s.
+    /// The number of tasks that [`Runtime::count_live_task`] counts.
     live_tasks: RwLock<usize>,
     cleanups: Arc<Cleanups>,
 }
-
-/// A value in a task. It proves that timers work, because tokio drops all tasks of a runtime before
-/// it stops the timers.
-struct LiveTask(Runtime);
 
 impl Runtime {
     /// Returns the caller's runtime. Starts a thread instead if `own_thread` is set, or if the
@@ -160,12 +157,12 @@ impl Runtime {
 
     /// Starts the task of a session.
     pub(crate) fn spawn_session(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let running = self.0.thread.as_ref().map(RunningSession::on);
+        let running = self.0.thread.clone().map(OwnThread::count_session);
         let runtime = self.clone();
         // Otherwise the following future would have room for two copies of it.
         let task = Box::pin(task);
         self.spawn(async move {
-            let _live = LiveTask::new(runtime);
+            let _live = runtime.count_live_task();
             task.await;
             drop(running);
         });
@@ -202,19 +199,14 @@ impl Runtime {
         let timers_work = self.0.thread.is_some() || (*live_tasks > 0 && self.is_current());
         if timers_work { Some(poll()) } else { None }
     }
-}
 
-impl LiveTask {
-    fn new(runtime: Runtime) -> Self {
-        *runtime.0.live_tasks.write().unwrap_or_else(PoisonError::into_inner) += 1;
-        Self(runtime)
-    }
-}
-
-impl Drop for LiveTask {
-    fn drop(&mut self) {
-        let Self(runtime) = self;
-        *runtime.0.live_tasks.write().unwrap_or_else(PoisonError::into_inner) -= 1;
+    /// Counts the calling task until the result is dropped. A live task proves that timers work,
+    /// because tokio drops all tasks of a runtime before it stops the timers.
+    fn count_live_task(self) -> impl Drop {
+        *self.0.live_tasks.write().unwrap_or_else(PoisonError::into_inner) += 1;
+        DropGuard::new(self, |runtime| {
+            *runtime.0.live_tasks.write().unwrap_or_else(PoisonError::into_inner) -= 1;
+        })
     }
 }
 
