@@ -15,6 +15,7 @@ use super::version_index::VersionIndex;
 use crate::error::RecipeError;
 use crate::node::overwrite::has_data;
 use crate::node::witness::{Committed, Witnesses};
+use crate::support::retry::none_if_no_node;
 
 /// The name of the node below the version index that is the parent of the trees of all versions.
 /// Each tree has the number of its version as its name.
@@ -60,11 +61,9 @@ impl Store {
             self.client.retry_idempotent(get_data).await
         };
 
-        match result {
-            Ok((data, stat)) => Ok(Some((self.decode(&data)?, stat))),
-            Err(error) if error.kind() == ErrorKind::NoNode => Ok(None),
-            Err(error) => Err(self.wrap_error(error)),
-        }
+        let node = none_if_no_node(result).map_err(|error| self.wrap_error(error))?;
+        let Some((data, stat)) = node else { return Ok(None) };
+        Ok(Some((self.decode(&data)?, stat)))
     }
 
     /// Decodes the version index from the data of its node. An empty node has no versions yet.
@@ -105,14 +104,10 @@ impl Store {
         let mut tree = Tree::new();
         let mut newest_czxid = root_czxid;
         for (name, result) in join_all(reads).await {
-            match result {
-                Ok((data, stat)) => {
-                    newest_czxid = newest_czxid.max(stat.czxid);
-                    tree.insert(name, data.to_vec());
-                }
-                Err(error) if error.kind() == ErrorKind::NoNode => return Ok(None),
-                Err(error) => return Err(self.wrap_error(error)),
-            }
+            let node = none_if_no_node(result).map_err(|error| self.wrap_error(error))?;
+            let Some((data, stat)) = node else { return Ok(None) };
+            newest_czxid = newest_czxid.max(stat.czxid);
+            tree.insert(name, data.to_vec());
         }
 
         // A node that is newer than the index was imported, or belongs to a recreated
@@ -226,17 +221,13 @@ impl Store {
         &self,
         root: &str,
     ) -> Result<Option<(BTreeSet<String>, Zxid)>, RecipeError> {
-        match self.client.retry_idempotent(|| self.client.get_data(root)).await {
-            Ok((data, stat)) => match decode_names(&data) {
-                Some(names) => Ok(Some((names, stat.czxid))),
-                None => {
-                    let message = "the node's data does not describe a version of a configuration";
-                    Err(RecipeError::foreign(root, message))
-                }
-            },
-            Err(error) if error.kind() == ErrorKind::NoNode => Ok(None),
-            Err(error) => Err(self.wrap_error(error)),
-        }
+        let result = self.client.retry_idempotent(|| self.client.get_data(root)).await;
+        let node = none_if_no_node(result).map_err(|error| self.wrap_error(error))?;
+        let Some((data, stat)) = node else { return Ok(None) };
+
+        let message = "the node's data does not describe a version of a configuration";
+        let names = decode_names(&data).ok_or_else(|| RecipeError::foreign(root, message))?;
+        Ok(Some((names, stat.czxid)))
     }
 
     fn tree_root(&self, content: u64) -> String {

@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use znode::__private::{ANCHOR, yield_on_error};
-use znode::{Client, ErrorKind, Supervisor};
+use znode::{Client, Supervisor};
 
 use super::instance::{ServiceInstance, ServiceType};
 use super::instances::{InstanceChanges, InstanceParser, uncompressed};
@@ -14,6 +14,7 @@ use super::strategy::Strategy;
 use crate::error::RecipeError;
 use crate::member::{NodeSpec, PersistentNode, child, read_children};
 use crate::support::recipe_span::RecipeSpan;
+use crate::support::retry::{empty_if_no_node, none_if_no_node};
 use crate::support::sessions::Sessions;
 
 /// Registers and finds the instances of services, which are stored at `<base>/<service>/<id>`, as
@@ -173,15 +174,11 @@ impl Discovery {
 
         let client = self.client().await;
         let listed = client.retry_idempotent(|| client.get_children(&self.base)).await;
-        match listed {
-            Ok(mut names) => {
-                names.retain(|name| name != ANCHOR);
-                names.sort_unstable();
-                Ok(names)
-            }
-            Err(error) if error.kind() == ErrorKind::NoNode => Ok(Vec::new()),
-            Err(error) => Err(RecipeError::client(&self.base, error)),
-        }
+        let mut names =
+            empty_if_no_node(listed).map_err(|error| RecipeError::client(&self.base, error))?;
+        names.retain(|name| name != ANCHOR);
+        names.sort_unstable();
+        Ok(names)
     }
 
     /// Returns the instances of a service in the order of their ids. Sends one request for the
@@ -225,14 +222,12 @@ impl Discovery {
         let path = self.service_path(name).and_then(|service| child(&service, id));
         let path = yield_on_error(path).await?;
         let client = self.client().await;
-        match client.retry_idempotent(|| client.get_data(&path)).await {
-            Ok((data, stat)) => match ServiceInstance::from_node(id, &data, stat.czxid) {
-                Ok(instance) => Ok(Some(instance)),
-                Err(reason) => Err(RecipeError::foreign(&path, reason)),
-            },
-            Err(error) if error.kind() == ErrorKind::NoNode => Ok(None),
-            Err(error) => Err(RecipeError::client(&path, error)),
-        }
+        let read = client.retry_idempotent(|| client.get_data(&path)).await;
+        let node = none_if_no_node(read).map_err(|error| RecipeError::client(&path, error))?;
+        let Some((data, stat)) = node else { return Ok(None) };
+
+        let instance = ServiceInstance::from_node(id, &data, stat.czxid);
+        instance.map(Some).map_err(|reason| RecipeError::foreign(&path, reason))
     }
 
     /// Returns a stream of the instances of a service: first the current instances, and then all
