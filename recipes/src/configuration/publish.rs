@@ -312,25 +312,9 @@ impl<T: Settings> Configuration<T> {
     /// Cancel safe: it only reads.
     pub async fn get(&self, member: &str) -> Result<Option<PublishedSettings<T>>, RecipeError> {
         let publisher = self.publisher.current().await?;
-        let store = &publisher.store;
-        let mut previous_mzxid = None;
-        loop {
-            // A retry must see the change that has deleted the version, so it syncs first.
-            let is_retry = previous_mzxid.is_some();
-            let Some((index, stat)) = store.read_index(is_retry).await? else { return Ok(None) };
-            let Some(row) = visible_to(&index, member) else { return Ok(None) };
-
-            if let Some(tree) = store.read_tree(row.content, &stat).await? {
-                return PublishedSettings::parse(self.path(), &index, row, &tree).map(Some);
-            }
-
-            // If the index has changed since, the version may have been deleted because it is old.
-            // Otherwise, its nodes are missing.
-            if previous_mzxid == Some(stat.mzxid) {
-                return Err(RecipeError::missing_version(self.path(), row.version));
-            }
-            previous_mzxid = Some(stat.mzxid);
-        }
+        let found = publisher.store.read_version(false, |index| visible_to(index, member)).await?;
+        let Some((index, row, tree)) = found else { return Ok(None) };
+        PublishedSettings::parse(self.path(), &index, row, &tree).map(Some)
     }
 
     /// Follows the settings of the member with this name in the background. The subscription holds
@@ -367,26 +351,10 @@ impl<T: Settings> Configuration<T> {
     /// Returns an error if [`Settings::from_tree`] refuses the settings of this version. Returns
     /// `Ok` if the version is not kept any more.
     async fn check_rollback_target(&self, store: &Store, version: u64) -> Result<(), RecipeError> {
-        let mut previous_mzxid = None;
-        loop {
-            // If the version is not kept, the change itself reports the conflict.
-            let Some((index, stat)) = store.read_index(true).await? else { return Ok(()) };
-            let Some(row) = index.row(version) else { return Ok(()) };
-
-            if let Some(tree) = store.read_tree(row.content, &stat).await? {
-                return match T::from_tree(&tree) {
-                    Ok(_) => Ok(()),
-                    Err(reason) => Err(RecipeError::invalid_version(self.path(), version, &reason)),
-                };
-            }
-
-            // If the index has changed since, the version may have been deleted because it is old.
-            // Otherwise, its nodes are missing.
-            if previous_mzxid == Some(stat.mzxid) {
-                return Err(RecipeError::missing_version(self.path(), version));
-            }
-            previous_mzxid = Some(stat.mzxid);
-        }
+        let found = store.read_version(true, |index| index.row(version)).await?;
+        // If the version is not kept, the change itself reports the conflict.
+        let Some((index, row, tree)) = found else { return Ok(()) };
+        PublishedSettings::<T>::parse(self.path(), &index, row, &tree).map(drop)
     }
 
     fn check_percent(&self, percent: u8) -> Result<(), RecipeError> {

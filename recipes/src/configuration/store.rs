@@ -11,7 +11,7 @@ use znode::{Client, CreateMode, ErrorKind, Op, Stat, Version, Zxid};
 
 use super::format::{decode_index, decode_names, encode_names};
 use super::settings::Tree;
-use super::version_index::VersionIndex;
+use super::version_index::{Row, VersionIndex};
 use crate::error::RecipeError;
 use crate::node::overwrite::has_data;
 use crate::node::witness::{Committed, Witnesses};
@@ -64,6 +64,35 @@ impl Store {
         let node = none_if_no_node(result).map_err(|error| self.wrap_error(error))?;
         let Some((data, stat)) = node else { return Ok(None) };
         Ok(Some((self.decode(&data)?, stat)))
+    }
+
+    /// Reads the index as [`read_index`](Self::read_index) does, and the tree of the version that
+    /// `choose` finds in it. Returns `None` if there is no index, or no such version.
+    ///
+    /// # Errors
+    /// As `read_index`. Also `Foreign` if the nodes of the version are missing.
+    pub(super) async fn read_version(
+        &self,
+        sync_first: bool,
+        choose: impl Fn(&VersionIndex) -> Option<Row>,
+    ) -> Result<Option<(VersionIndex, Row, Tree)>, RecipeError> {
+        let mut previous_mzxid = None;
+        loop {
+            // A retry must see the change that has deleted the version, so it syncs first.
+            let syncs = sync_first || previous_mzxid.is_some();
+            let Some((index, stat)) = self.read_index(syncs).await? else { return Ok(None) };
+            let Some(row) = choose(&index) else { return Ok(None) };
+            if let Some(tree) = self.read_tree(row.content, &stat).await? {
+                return Ok(Some((index, row, tree)));
+            }
+
+            // If the index has changed since, the version may have been deleted because it is old.
+            // Otherwise, its nodes are missing.
+            if previous_mzxid == Some(stat.mzxid) {
+                return Err(RecipeError::missing_version(&self.path, row.version));
+            }
+            previous_mzxid = Some(stat.mzxid);
+        }
     }
 
     /// Decodes the version index from the data of its node. An empty node has no versions yet.
