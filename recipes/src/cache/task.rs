@@ -376,10 +376,14 @@ async fn read_root(client: &Client, path: &str) -> Result<ReadReply, Error> {
     let read_both = || {
         let data = client.get_data(path);
         let children = client.get_children(path);
-        async move { Ok((data.await?, children.await?)) }
+        async move { Ok((data.await?, children.await)) }
     };
     match client.retry_idempotent(read_both).await {
-        Ok(((data, stat), names)) => Ok(ReadReply::DataAndChildren(Box::from(&*data), stat, names)),
+        Ok(((data, stat), Ok(names))) => {
+            Ok(ReadReply::DataAndChildren(Box::from(&*data), stat, names))
+        }
+        // The list is then requested alone. A client may have room for only one request.
+        Ok(((data, stat), Err(_))) => Ok(data_reply(&data, stat)),
         Err(error) => error_reply(error),
     }
 }

@@ -177,3 +177,15 @@ async fn cache_that_falls_behind_its_watch_misses_no_node() {
     while !matches!(soon(changes.next()).await.unwrap().unwrap(), CacheChange::Resynced) {}
     assert!(cache.get("/cached/early").is_some() && cache.get("/cached/late").is_some());
 }
+
+#[tokio::test(start_paused = true)]
+async fn cache_starts_on_a_client_that_has_room_for_one_request() {
+    let server = TestingServer::start().await.unwrap();
+    let options = ConnectOptions::new().in_flight_max(1).waiting_max(0);
+    let client =
+        options.connector(server.connector()).connect(&server.connect_string()).await.unwrap();
+    make(&client, &[ROOT, "/cached/a", "/cached/b"]).await;
+
+    let tree = soon(Cache::tree(&client, ROOT).start()).await.unwrap();
+    assert_eq!(tree.nodes().len(), 3);
+}
