@@ -118,7 +118,8 @@ impl<T: Serialize + DeserializeOwned> Typed<T> {
     /// object. If their place is no longer certain, the update is refused. That is so if `change`
     ///
     /// - changes the elements of their array, other than by appending or by clearing it;
-    /// - puts their object unchanged at another place, or removes it and adds another one;
+    /// - puts their object, or one that equals it, at another place, or removes it and adds another
+    ///   one;
     /// - changes which fields their object has, together with a string in its first field, which is
     ///   how a tagged enum gets another variant;
     /// - removes the first field of their object, and adds another one.

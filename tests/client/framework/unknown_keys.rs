@@ -151,3 +151,29 @@ async fn only_many_different_unknown_keys_refuse_an_update() {
     assert_eq!(kept.as_ref(), Some(&stored));
     assert_eq!(updated(&stored, |_: &mut Account| {}).await, None);
 }
+
+#[tokio::test]
+async fn key_that_one_type_omits_stays_in_another_type_with_the_same_fields() {
+    #[derive(Serialize, Deserialize)]
+    struct Tagged {
+        n: u32,
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        tags: Vec<String>,
+    }
+    #[derive(Serialize, Deserialize)]
+    struct Both {
+        a: Tagged,
+        b: Count,
+    }
+
+    let stored = r#"{"a":{"n":1,"tags":[]},"b":{"n":5,"tags":["new"]}}"#;
+    let kept = updated(stored, |both: &mut Both| both.a.n += 1).await;
+    assert_eq!(kept.unwrap(), r#"{"a":{"n":2},"b":{"n":5,"tags":["new"]}}"#);
+}
+
+#[tokio::test]
+async fn alias_with_many_different_values_refuses_no_update() {
+    let stored = (0..1000).map(|n| format!(r#"{{"old":{n}}}"#)).collect::<Vec<_>>().join(",");
+    let renamed = updated(&format!("[{stored}]"), |_: &mut Vec<Count>| {}).await;
+    assert_eq!(renamed.unwrap(), format!("[{}]", stored.replace("old", "n")));
+}
