@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
-use znode::CreateMode;
 use znode::proto::OpCode;
-use znode_recipes::{DoubleBarrier, PersistentNode, Queue, ReadWriteLock};
+use znode::{Acl, CreateMode, Version};
+use znode_recipes::{DoubleBarrier, PersistentNode, Queue, ReadWriteLock, Semaphore};
 use znode_tests::support::{Capture, spawn};
 
 use crate::fixture::{is_pending, soon};
@@ -141,4 +141,24 @@ async fn claim_of_another_worker_is_not_mistaken_for_a_late_one() {
 
     assert!(soon(taking).await.unwrap().unwrap().is_none());
     soon(delivery.ack()).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn late_leases_are_expected_if_their_missing_parent_cannot_be_created() {
+    let race = Race::start().await;
+    let semaphore = Semaphore::new(&race.client, "/pool", 1);
+    semaphore.acquire().await.unwrap().release().await.unwrap();
+
+    let silence = race.wire.before(OpCode::Multi, 1, async || {
+        race.other.delete_all("/pool/leases").await.unwrap();
+        race.other.set_acl("/pool", &[Acl::read_only()], Version::ANY).await.unwrap();
+        race.wire.until_attempts(2).await;
+        race.wire.cut();
+    });
+    let (permit, ()) = tokio::join!(soon(semaphore.acquire()), silence);
+    permit.unwrap_err();
+
+    // Only the sweeper still has a reason to list the leases.
+    sleep(Duration::from_secs(1)).await; // virtual: the clock is paused
+    race.wire.until(OpCode::GetChildren, race.wire.count(OpCode::GetChildren) + 1).await;
 }

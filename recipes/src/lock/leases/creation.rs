@@ -84,8 +84,9 @@ impl Leases {
                 }
                 // The parent of the leases is missing.
                 Err(error) if error.kind() == ErrorKind::NoNode => {
-                    races.pause(client, self.client_error(error)).await?;
-                    self.create_parent().await?;
+                    let sweep = |_: &LockError| self.sweep_late_leases(&prefix, first_sent_at);
+                    races.pause(client, self.client_error(error)).await.inspect_err(sweep)?;
+                    self.create_parent().await.inspect_err(sweep)?;
                 }
                 Err(error) => {
                     // Without a reply, the transaction may have been executed.
