@@ -8,6 +8,8 @@ use crate::types::one_line::OneLine;
 use crate::types::path;
 use crate::types::path_limits::QuotedPath;
 
+const MAY_BE_DONE: &str = "; the operation may have taken effect";
+
 /// What an operation of a transaction does to its node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Action {
@@ -184,7 +186,12 @@ impl fmt::Debug for Error {
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(carried) = self.source.as_ref().filter(|_| self.is_carrier) {
-            return write!(f, "{carried}");
+            write!(f, "{carried}")?;
+            // The carried error does not know of earlier attempts.
+            if self.has_earlier_effect && self.outcome != Outcome::Unknown {
+                f.write_str(MAY_BE_DONE)?;
+            }
+            return Ok(());
         }
 
         f.write_str(self.subject())?;
@@ -215,7 +222,7 @@ impl fmt::Display for Error {
         }
 
         if may_have_changed(self) {
-            f.write_str("; the operation may have taken effect")?;
+            f.write_str(MAY_BE_DONE)?;
         }
 
         f.write_str(match self.hint {

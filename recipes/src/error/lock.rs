@@ -4,7 +4,9 @@ use std::error::Error as StdError;
 use std::time::Duration;
 use std::{fmt, io};
 
-use znode::__private::{QuotedPath, carried, set_earlier_effect, with_advice, with_caller_index};
+use znode::__private::{
+    QuotedPath, carried, may_have_changed, set_earlier_effect, with_advice, with_caller_index,
+};
 use znode::{ErrorKind, InvalidPath, Outcome};
 
 use super::{LostReason, RecipeError};
@@ -335,7 +337,7 @@ impl LockError {
 impl From<znode::Error> for LockError {
     fn from(error: znode::Error) -> Self {
         if let Some(carried) = carried(&error).and_then(RecipeError::lock_error) {
-            return carried.clone();
+            return carried.clone().unknown_if(may_have_changed(&error));
         }
 
         let path = error.path().map(Box::from);
@@ -355,7 +357,7 @@ impl From<LostReason> for LockError {
 /// [`io::ErrorKind`] and the same message. `io::Error::downcast` returns the lock's error.
 impl From<LockError> for io::Error {
     fn from(error: LockError) -> Self {
-        Self::new(RecipeError::of_lock(&error).closest_io_kind(), error)
+        Self::new(RecipeError::from(error.clone()).closest_io_kind(), error)
     }
 }
 

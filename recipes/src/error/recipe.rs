@@ -342,18 +342,13 @@ impl RecipeError {
         let outcome = self.outcome();
         carry(self, kind, &path, outcome)
     }
-
-    /// Creates the error for a lock that this recipe could not acquire.
-    pub(crate) fn of_lock(error: &LockError) -> Self {
-        error.clone().into()
-    }
 }
 
 /// Allows `?` after a call of a client, in a function that returns a `RecipeError`.
 impl From<znode::Error> for RecipeError {
     fn from(error: znode::Error) -> Self {
         if let Some(carried) = carried::<Self>(&error) {
-            return carried.clone();
+            return carried.clone().unknown_if(may_have_changed(&error));
         }
 
         let path = error.path().unwrap_or_default().to_owned();

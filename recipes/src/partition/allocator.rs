@@ -346,7 +346,7 @@ impl Allocator {
     ) -> Result<(), RecipeError> {
         // An aborted task has no result.
         let Some((part, acquired)) = task_result(joined) else { return Ok(()) };
-        let guard = acquired.map_err(|error| RecipeError::of_lock(&error))?;
+        let guard = acquired?;
 
         if let Some(handle) = self.abort_handles.remove(&part) {
             // The task in the map may be a later one for the same part.
@@ -404,7 +404,7 @@ async fn acquire_lock(
         }
 
         if refusals.record(&error) {
-            shared.report_refusal(&part, RecipeError::of_lock(&error));
+            shared.report_refusal(&part, error.into());
         }
         refusals.back_off(&queue.client).await;
     }

@@ -2,7 +2,7 @@
 
 use znode::proto::OpCode;
 use znode::{Acl, CreateMode, ErrorKind, Op, OpResult, Outcome, Version};
-use znode_recipes::{LockErrorKind, Mutex};
+use znode_recipes::{LockError, LockErrorKind, Mutex, RecipeError};
 
 use crate::fixture::{Fixture, LOCK, delete, soon};
 
@@ -153,4 +153,29 @@ async fn guarded_write_has_an_unknown_outcome_if_its_reply_is_lost() {
     assert_eq!(error.outcome(), Outcome::Unknown);
     assert_eq!(wire.count(OpCode::Multi), 1, "it is not sent again");
     guard.release().await.unwrap();
+}
+
+#[tokio::test]
+async fn retried_transaction_stays_unknown_if_a_later_attempt_finds_the_lock_lost() {
+    let fixture = Fixture::start().await;
+    let (client, wire) = fixture.connect_wired().await;
+    let guard = soon(Mutex::new(&client, LOCK).lock()).await.unwrap();
+
+    wire.cut_before_reply(OpCode::Multi);
+    let attempt = || {
+        client.transact(async |tx| {
+            if tx.get("/done").await?.is_some() {
+                client.delete(guard.path(), Version::ANY).await?;
+            }
+            guard.client().check_in(&tx).unwrap();
+            tx.set("/done", "yes");
+            Ok(())
+        })
+    };
+    let error = soon(client.retry_idempotent(attempt)).await.unwrap_err();
+
+    assert!(error.to_string().ends_with("may have taken effect"), "{error}");
+    assert_eq!(RecipeError::from(error.clone()).outcome(), Outcome::Unknown);
+    let error = LockError::from(error);
+    assert_eq!((error.kind(), error.outcome()), (LockErrorKind::LockLost, Outcome::Unknown));
 }

@@ -207,8 +207,7 @@ impl SessionShards {
             Mode::Exclusive,
         );
         // Dropping the leadership, at the end of this function, releases it in the background.
-        let leadership = latch.acquire(Wait::Never).await;
-        let leadership = leadership.map_err(|error| RecipeError::of_lock(&error))?;
+        let leadership = latch.acquire(Wait::Never).await?;
 
         // Another leader may have added a shard since the sizes were read.
         let mut sizes = self.read_sizes().await?;
