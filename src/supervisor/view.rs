@@ -1,8 +1,7 @@
 //! The settings of a supervisor's handle that apply to the client of every session: chroot, default
-//! ACL, deadline and compression.
+//! ACL and compression.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::Supervisor;
 use crate::client::Client;
@@ -12,26 +11,31 @@ use crate::types::acl::Acl;
 use crate::types::chroot::Chroot;
 use crate::types::default_acl::DefaultAcl;
 
-/// The chroot, the default ACL, the deadline and the compression of a supervisor's handle. They
-/// apply to the client of every session.
+/// The chroot, the default ACL and the compression of a supervisor's handle. They apply to the
+/// client of every session.
 #[derive(Debug, Clone)]
 pub(super) struct View {
     chroot: Chroot,
     default_acl: DefaultAcl,
-    deadline: Option<Duration>,
     compression: Compression,
 }
 
 impl View {
     pub(super) fn of(client: &Client) -> Self {
-        let Client { chroot, default_acl, deadline, compression, .. } = client.clone();
-        Self { chroot, default_acl, deadline, compression }
+        let Client { chroot, default_acl, compression, .. } = client.clone();
+        Self { chroot, default_acl, compression }
     }
 
     /// Returns a client for the session of `client` with these settings.
     pub(super) fn apply(&self, client: &Client) -> Client {
-        let Self { chroot, default_acl, deadline, compression } = self.clone();
-        Client { handle: Arc::clone(&client.handle), chroot, default_acl, deadline, compression }
+        let Self { chroot, default_acl, compression } = self.clone();
+        Client {
+            handle: Arc::clone(&client.handle),
+            chroot,
+            default_acl,
+            deadline: None,
+            compression,
+        }
     }
 
     /// Returns the ACL for nodes that are created without their own ACL.

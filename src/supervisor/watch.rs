@@ -85,7 +85,7 @@ impl SupervisedWatcher {
         let id = shared.next_id.fetch_add(1, Ordering::Relaxed);
         let (sender, updates) = event_queue(Keep::Oldest, WatchUpdate::Lagged);
 
-        let client = view.apply(&shared.current.lock().client).without_deadline();
+        let client = view.apply(&shared.current.lock().client);
         let first_request = FirstRequest {
             reply: client.add_watch(path.as_str(), mode),
             session: Arc::downgrade(&client.handle.shared),
@@ -130,7 +130,7 @@ impl WatchSpec {
     /// Returns the client of a session with the chroot and the other settings of the handle that
     /// has registered the watch. It has no deadline, because no caller waits for its requests.
     pub(super) fn client(&self, client: &Client) -> Client {
-        self.view.apply(client).without_deadline()
+        self.view.apply(client)
     }
 }
 
