@@ -36,6 +36,7 @@ enum Remains {
 }
 
 /// The running cleanups of a session, at all barriers.
+#[derive(Default)]
 struct Cleanups(Observed<BTreeSet<CleanupId>>);
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -167,12 +168,6 @@ impl Cleanups {
         for id in running {
             self.0.until(|ids| (!ids.contains(&id)).then_some(())).await;
         }
-    }
-}
-
-impl Default for Cleanups {
-    fn default() -> Self {
-        Self(Observed::new(BTreeSet::new()))
     }
 }
 

@@ -87,8 +87,8 @@ impl LockQueue {
     /// Creates a queue node in one transaction with the deletion or a check of the old node. If
     /// that fails, the node is not created. Returns the path and the `czxid` of the new node.
     ///
-    /// If another client has written to the old node, the new node gets its data. So a request to
-    /// release the lock is not lost.
+    /// If another client has written to the old node, the new node gets its data. So an earlier
+    /// request to release the lock is not lost.
     async fn create_successor(
         &self,
         old: &QueueNode,

@@ -54,6 +54,7 @@ struct SharedPath {
 type Key = (Arc<str>, bool);
 
 /// The paths of a session that have a handle or a deletion.
+#[derive(Default)]
 struct Table(Observed<BTreeMap<Key, Users>>);
 
 #[derive(Default)]
@@ -190,12 +191,6 @@ impl SharedPath {
 impl fmt::Debug for SharedPath {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.key.0.fmt(f)
-    }
-}
-
-impl Default for Table {
-    fn default() -> Self {
-        Self(Observed::new(BTreeMap::new()))
     }
 }
 

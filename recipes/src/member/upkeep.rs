@@ -263,7 +263,7 @@ impl Upkeep {
                 path = &*self.path,
                 %error,
                 "cannot create or update this client's node; not retrying, because the node does \
-                 not belong to a znode::Supervisor, or has no ACL"
+                 not belong to a znode::Supervisor, or has no usable ACL"
             );
         }
     }
