@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use tokio::task::JoinHandle;
 use znode::HostPort;
 
@@ -14,6 +15,9 @@ use crate::testing::simulation::World;
 
 /// The beginning of the host names in a program's connect string. Its number and a dot follow.
 const PREFIX: &str = "program-";
+
+/// The main function of a program, which gets its connect string.
+type Main<'a, T> = Box<dyn FnOnce(String) -> BoxFuture<'static, T> + 'a>;
 
 /// A program that [`World::program`] has started. It resolves to the program's result, or to `None`
 /// if the program has crashed or was [killed](Self::kill).
@@ -101,11 +105,16 @@ impl World {
     where
         F: Future<Output: Send> + Send + 'static,
     {
+        self.program_boxed(Box::new(|servers| main(servers).boxed()))
+    }
+
+    /// Is compiled once for each type of output, and not for each program.
+    fn program_boxed<T: Send + 'static>(&self, main: Main<'_, T>) -> RunningProgram<T> {
         let (number, program) = self.add_program();
         let servers = program_connect_string(number, &self.cluster().connect_string());
         // `main` can create clients and tasks before it returns its future. They belong to the
         // program, too.
-        let future = program.enter(|| self.reporting_panics(main(servers).boxed()));
+        let future = program.enter(|| self.reporting_panics(main(servers)));
 
         let explorer = self.explorer().cloned();
         let task = tokio::spawn(async move {
