@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use znode::__private::ClientInternals;
-use znode::ConnectOptions;
 use znode::proto::OpCode;
-use znode_recipes::Queue;
-use znode_testing::TestingServer;
+use znode::{ConnectOptions, CreateMode, Quota};
+use znode_recipes::{Queue, ShardedQueue, SimpleQueue};
+use znode_testing::{InstanceSpec, TestingServer};
 use znode_tests::catalogue::{USES, stride};
 use znode_tests::support::{Wire, connect_wired};
 
@@ -67,4 +67,32 @@ async fn put_backs_off_while_the_server_is_overloaded() {
     let start = client.runtime().now();
     queue.put("second").await.unwrap();
     assert!(start.elapsed() >= THREE_BACKOFFS, "{:?}", start.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn creation_of_the_first_shard_backs_off_while_the_server_is_overloaded() {
+    let server = TestingServer::start().await.unwrap();
+    let (client, wire) = connect_wired(&server).await;
+    client.create("/queue", "", CreateMode::Persistent).await.unwrap();
+
+    wire.throttle_next(OpCode::Multi, 3);
+    let start = client.runtime().now();
+    ShardedQueue::new(&client, "/queue").put("item").await.unwrap();
+    assert!(start.elapsed() >= THREE_BACKOFFS, "{:?}", start.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn take_without_a_witness_backs_off_while_the_server_is_overloaded() {
+    let server = TestingServer::start_with(InstanceSpec::new().enforce_quota(true)).await.unwrap();
+    let (client, wire) = connect_wired(&server).await;
+    SimpleQueue::new(&client, "/t/queue").put("item").await.unwrap();
+    client.set_quota("/t", &Quota { count_hard: Some(1), ..Quota::default() }).await.unwrap();
+
+    // The first transaction has a witness, which the quota refuses.
+    let overload = wire.before(OpCode::Multi, 2, async || wire.throttle_next(OpCode::Multi, 1));
+    let queue = SimpleQueue::new(&client, "/t/queue");
+    let start = client.runtime().now();
+    let (item, ()) = tokio::join!(queue.take(), overload);
+    assert_eq!(item.unwrap(), b"item");
+    assert!(start.elapsed() >= Duration::from_millis(50), "{:?}", start.elapsed());
 }
