@@ -25,10 +25,11 @@ const PROBE: &str = r#"[["znode-probe"]]"#;
 /// The most kinds of keys that one update tests. Each test decodes the whole node.
 const PROBES_MAX: usize = 256;
 
-type Object<'a> = BTreeMap<String, &'a RawValue>;
+/// The most keys that one update tests although another key of their kind was known. Two types can
+/// share a kind, and a key that counts as known is erased.
+const RETESTS_MAX: usize = 32;
 
-/// The name of a key, whether it is null, and the known keys beside it, which stand for its type.
-type Kind = (String, bool, Vec<String>);
+type Object<'a> = BTreeMap<String, &'a RawValue>;
 
 /// The state of the comparison of the three texts.
 struct Merge<'a> {
@@ -36,10 +37,10 @@ struct Merge<'a> {
     after: &'a str,
     /// Decodes a text, and encodes its value again.
     recode: fn(&str) -> Result<String, Error>,
-    unknown_kinds: BTreeSet<Kind>,
-    /// Known keys are dropped, and two types can share a kind. So these kinds have the stored value,
-    /// too, unless the type has written that value under another name.
-    known_kinds: BTreeSet<(Kind, Option<String>)>,
+    /// Whether a key is unknown, by its name, by whether it is null, and by the known keys beside it,
+    /// which stand for its type.
+    is_unknown: BTreeMap<(String, bool, Vec<String>), bool>,
+    retests: usize,
     arrivals: Arrivals<'a>,
     /// The parts of `after` that are replaced, and their new text.
     edits: Vec<(Range<usize>, String)>,
@@ -74,8 +75,8 @@ pub(super) fn keep_unknown_keys<T: Serialize + DeserializeOwned>(
         stored: stored.get(),
         after: after.get(),
         recode: |text| serde_json::to_string(&serde_json::from_str::<T>(text)?),
-        unknown_kinds: BTreeSet::new(),
-        known_kinds: BTreeSet::new(),
+        is_unknown: BTreeMap::new(),
+        retests: 0,
         arrivals,
         edits: Vec::new(),
     };
@@ -119,10 +120,11 @@ impl Merge<'_> {
             let old = before.get(key).copied();
             let new = after.as_ref().and_then(|after| after.get(key)).copied();
             let is_unknown = old.is_none() && self.is_unknown(key, value, before)?;
+            // An alias with nothing unknown below it needs no probes for its keys.
+            let is_renamed = || before.values().any(|known| known.get() == value.get());
             let unknown = match old {
                 None if is_unknown => Some(key.clone()),
-                // An alias with nothing unknown below it needs no probes for its keys.
-                None if has_value(before, value) => None,
+                None if is_renamed() => None,
                 _ => self.value(value, old, new)?,
             };
             let Some(unknown) = unknown else { continue };
@@ -193,29 +195,22 @@ impl Merge<'_> {
         known: &Object<'_>,
     ) -> Result<bool, Error> {
         let kind = (key.to_owned(), value.get() == "null", known.keys().cloned().collect());
-        if self.unknown_kinds.contains(&kind) {
-            return Ok(true);
-        }
-        let omitted_value = (!has_value(known, value)).then(|| value.get().to_owned());
-        let known_kind = (kind.clone(), omitted_value);
-        if self.known_kinds.contains(&known_kind) {
-            return Ok(false);
-        }
-        if self.unknown_kinds.len() + self.known_kinds.len() == PROBES_MAX {
-            return Err(Error::custom(format!(
-                "the node has more than {PROBES_MAX} keys that the type does not write; replace \
-                 its data with set_data, or update it as a serde_json::Value"
-            )));
+        match self.is_unknown.get(&kind) {
+            Some(false) if self.retests < RETESTS_MAX => self.retests += 1,
+            Some(is_unknown) => return Ok(*is_unknown),
+            None if self.is_unknown.len() < PROBES_MAX => {}
+            None => {
+                return Err(Error::custom(format!(
+                    "the node has more than {PROBES_MAX} keys that the type does not write; \
+                     replace its data with set_data, or update it as a serde_json::Value"
+                )));
+            }
         }
 
         let mut probed = self.stored.to_owned();
         probed.replace_range(range_of(value, self.stored), PROBE);
         let is_unknown = (self.recode)(&probed).is_ok_and(|text| !text.contains(PROBE));
-        if is_unknown {
-            self.unknown_kinds.insert(kind);
-        } else {
-            self.known_kinds.insert(known_kind);
-        }
+        self.is_unknown.insert(kind, is_unknown);
         Ok(is_unknown)
     }
 
@@ -283,10 +278,6 @@ fn is_other_variant(before: &Object<'_>, after: &Object<'_>) -> bool {
         }
         None => after.keys().any(|key| !before.contains_key(key)),
     }
-}
-
-fn has_value(object: &Object<'_>, value: &RawValue) -> bool {
-    object.values().any(|other| other.get() == value.get())
 }
 
 fn object(value: &RawValue) -> Option<Object<'_>> {

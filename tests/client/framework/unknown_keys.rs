@@ -166,9 +166,11 @@ async fn key_that_one_type_omits_stays_in_another_type_with_the_same_fields() {
         b: Count,
     }
 
-    let stored = r#"{"a":{"n":1,"tags":[]},"b":{"n":5,"tags":["new"]}}"#;
-    let kept = updated(stored, |both: &mut Both| both.a.n += 1).await;
-    assert_eq!(kept.unwrap(), r#"{"a":{"n":2},"b":{"n":5,"tags":["new"]}}"#);
+    for b in [r#"{"n":5,"tags":["new"]}"#, r#"{"n":5,"tags":[]}"#] {
+        let stored = format!(r#"{{"a":{{"n":1,"tags":[]}},"b":{b}}}"#);
+        let kept = updated(&stored, |both: &mut Both| both.a.n += 1).await;
+        assert_eq!(kept.unwrap(), format!(r#"{{"a":{{"n":2}},"b":{b}}}"#));
+    }
 }
 
 #[tokio::test]
