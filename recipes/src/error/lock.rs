@@ -4,9 +4,7 @@ use std::error::Error as StdError;
 use std::time::Duration;
 use std::{fmt, io};
 
-use znode::__private::{
-    QuotedPath, carried, may_have_changed, set_earlier_effect, with_advice, with_caller_index,
-};
+use znode::__private::{QuotedPath, carried, set_earlier_effect, with_advice, with_caller_index};
 use znode::{ErrorKind, InvalidPath, Outcome};
 
 use super::{LostReason, RecipeError};
@@ -337,7 +335,8 @@ impl LockError {
 impl From<znode::Error> for LockError {
     fn from(error: znode::Error) -> Self {
         if let Some(carried) = carried(&error).and_then(RecipeError::lock_error) {
-            return carried.clone().unknown_if(may_have_changed(&error));
+            // The outcomes differ if an earlier attempt of the call may have taken effect.
+            return carried.clone().unknown_if(error.outcome() != carried.outcome());
         }
 
         let path = error.path().map(Box::from);

@@ -348,7 +348,8 @@ impl RecipeError {
 impl From<znode::Error> for RecipeError {
     fn from(error: znode::Error) -> Self {
         if let Some(carried) = carried::<Self>(&error) {
-            return carried.clone().unknown_if(may_have_changed(&error));
+            // The outcomes differ if an earlier attempt of the call may have taken effect.
+            return carried.clone().unknown_if(error.outcome() != carried.outcome());
         }
 
         let path = error.path().unwrap_or_default().to_owned();
