@@ -126,9 +126,12 @@ impl<T: Serialize + DeserializeOwned> Typed<T> {
     ///
     /// JSON shows no more than that. So if `change` overwrites an object in another way, for example
     /// by one that it has moved and edited, the new object gets the keys of its place. Give your type
-    /// a map with `#[serde(flatten)]` if these keys must follow their value. Do that, too, if the
-    /// node has dozens of objects that store a field which their type does not write, and another type
-    /// has the same written fields. A key of that name in the other type can then count as known.
+    /// a map with `#[serde(flatten)]` if these keys must follow their value.
+    ///
+    /// An unknown key can be lost in a large node with two types that write the same fields. Suppose
+    /// that the first type reads a further key without writing it, and that the second type does not
+    /// know this key. If the node has dozens of keys that are read but not written, the update may
+    /// take the second type for the first one, and erase its key.
     ///
     /// # Errors
     /// As [`Client::update`]; `InvalidData` if the data is not a `T` in JSON, if the new value

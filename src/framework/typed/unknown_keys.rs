@@ -40,6 +40,7 @@ struct Merge<'a> {
     /// Whether a key is unknown, by its name, by whether it is null, and by the known keys beside it,
     /// which stand for its type.
     is_unknown: BTreeMap<(String, bool, Vec<String>), bool>,
+    /// The number of tests that count towards [`RETESTS_MAX`].
     retests: usize,
     arrivals: Arrivals<'a>,
     /// The parts of `after` that are replaced, and their new text.
