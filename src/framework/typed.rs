@@ -128,10 +128,10 @@ impl<T: Serialize + DeserializeOwned> Typed<T> {
     /// by one that it has moved and edited, the new object gets the keys of its place. Give your type
     /// a map with `#[serde(flatten)]` if these keys must follow their value.
     ///
-    /// An unknown key can be lost in a large node with two types that write the same fields. Suppose
-    /// that the first type reads a further key without writing it, and that the second type does not
-    /// know this key. If the node has dozens of keys that are read but not written, the update may
-    /// take the second type for the first one, and erase its key.
+    /// A stored key that `T` does not write may also be an alias, or a field that `T` omits. To tell
+    /// which, the update decodes the node once more for each such key; unknown keys of one name in
+    /// objects with the same fields count once. It is refused if that takes more than 256 MiB of text,
+    /// as 257 such keys do in a node of 1 MiB.
     ///
     /// # Errors
     /// As [`Client::update`]; `InvalidData` if the data is not a `T` in JSON, if the new value

@@ -22,12 +22,8 @@ use serde_json::value::RawValue;
 /// A value that a known field refuses, or else writes again.
 const PROBE: &str = r#"[["znode-probe"]]"#;
 
-/// The most kinds of keys that one update tests. Each test decodes the whole node.
-const PROBES_MAX: usize = 256;
-
-/// The most keys that one update tests although another key of their kind was known. Two types can
-/// share a kind, and a key that counts as known is erased.
-const RETESTS_MAX: usize = 32;
+/// The most text that the probes of one update decode, in bytes. Each probe decodes the whole node.
+const PROBED_LEN_MAX: usize = 256 << 20;
 
 type Object<'a> = BTreeMap<String, &'a RawValue>;
 
@@ -37,11 +33,11 @@ struct Merge<'a> {
     after: &'a str,
     /// Decodes a text, and encodes its value again.
     recode: fn(&str) -> Result<String, Error>,
-    /// Whether a key is unknown, by its name, by whether it is null, and by the known keys beside it,
-    /// which stand for its type.
-    is_unknown: BTreeMap<(String, bool, Vec<String>), bool>,
-    /// The number of tests that count towards [`RETESTS_MAX`].
-    retests: usize,
+    /// The keys that a probe has found to be unknown: the name, whether the value is null, and the
+    /// known keys beside it, which stand for its type.
+    unknown_kinds: BTreeSet<(String, bool, Vec<String>)>,
+    /// The bytes that probes have decoded.
+    probed_len: usize,
     arrivals: Arrivals<'a>,
     /// The parts of `after` that are replaced, and their new text.
     edits: Vec<(Range<usize>, String)>,
@@ -76,8 +72,8 @@ pub(super) fn keep_unknown_keys<T: Serialize + DeserializeOwned>(
         stored: stored.get(),
         after: after.get(),
         recode: |text| serde_json::to_string(&serde_json::from_str::<T>(text)?),
-        is_unknown: BTreeMap::new(),
-        retests: 0,
+        unknown_kinds: BTreeSet::new(),
+        probed_len: 0,
         arrivals,
         edits: Vec::new(),
     };
@@ -189,6 +185,9 @@ impl Merge<'_> {
 
     /// Returns whether decoding ignores the stored `value` of a key, which the type has not written
     /// beside the `known` ones.
+    ///
+    /// Two types can have keys of the same kind. So each key gets a probe of its own before it counts
+    /// as known, which erases it. If a key is wrongly kept and changes the value, `finish` notices.
     fn is_unknown(
         &mut self,
         key: &str,
@@ -196,22 +195,25 @@ impl Merge<'_> {
         known: &Object<'_>,
     ) -> Result<bool, Error> {
         let kind = (key.to_owned(), value.get() == "null", known.keys().cloned().collect());
-        match self.is_unknown.get(&kind) {
-            Some(false) if self.retests < RETESTS_MAX => self.retests += 1,
-            Some(is_unknown) => return Ok(*is_unknown),
-            None if self.is_unknown.len() < PROBES_MAX => {}
-            None => {
-                return Err(Error::custom(format!(
-                    "the node has more than {PROBES_MAX} keys that the type does not write; \
-                     replace its data with set_data, or update it as a serde_json::Value"
-                )));
-            }
+        if self.unknown_kinds.contains(&kind) {
+            return Ok(true);
+        }
+
+        self.probed_len += self.stored.len();
+        if self.probed_len > PROBED_LEN_MAX {
+            return Err(Error::custom(format!(
+                "the node has more than {} keys that the type does not write, which is the limit \
+                 for its size; replace its data with set_data, or update it as a serde_json::Value",
+                PROBED_LEN_MAX / self.stored.len()
+            )));
         }
 
         let mut probed = self.stored.to_owned();
         probed.replace_range(range_of(value, self.stored), PROBE);
         let is_unknown = (self.recode)(&probed).is_ok_and(|text| !text.contains(PROBE));
-        self.is_unknown.insert(kind, is_unknown);
+        if is_unknown {
+            self.unknown_kinds.insert(kind);
+        }
         Ok(is_unknown)
     }
 

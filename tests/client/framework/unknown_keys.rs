@@ -144,12 +144,16 @@ async fn optional_fields_and_renamed_maps_refuse_no_update() {
 }
 
 #[tokio::test]
-async fn only_many_different_unknown_keys_refuse_an_update() {
-    let entries = (0..1000).map(|key| format!(r#""{key}":{{"n":1,"new":0}}"#));
-    let stored = format!("{{{}}}", entries.collect::<Vec<_>>().join(","));
-    let kept = updated(&stored, |_: &mut BTreeMap<u32, Count>| {}).await;
-    assert_eq!(kept.as_ref(), Some(&stored));
-    assert_eq!(updated(&stored, |_: &mut Account| {}).await, None);
+async fn only_keys_that_need_their_own_probe_count_towards_the_limit() {
+    let with_long_key = |entry: &str| {
+        let entries = (0..1000).map(|key| format!(r#""{key}":{entry},"#)).collect::<String>();
+        format!(r#"{{{entries}"{}":{{"n":1}}}}"#, "x".repeat(500_000))
+    };
+    let change = |_: &mut BTreeMap<String, Count>| {};
+
+    let kept = updated(&with_long_key(r#"{"n":1,"new":0}"#), change).await.unwrap();
+    assert_eq!(kept.matches(r#"{"n":1,"new":0}"#).count(), 1000);
+    assert!(updated(&with_long_key(r#"{"old":1}"#), change).await.is_none());
 }
 
 #[tokio::test]
@@ -162,14 +166,15 @@ async fn key_that_one_type_omits_stays_in_another_type_with_the_same_fields() {
     }
     #[derive(Serialize, Deserialize)]
     struct Both {
-        a: Tagged,
+        a: Vec<Tagged>,
         b: Count,
     }
 
+    let many = |element| [element; 300].join(",");
     for b in [r#"{"n":5,"tags":["new"]}"#, r#"{"n":5,"tags":[]}"#] {
-        let stored = format!(r#"{{"a":{{"n":1,"tags":[]}},"b":{b}}}"#);
-        let kept = updated(&stored, |both: &mut Both| both.a.n += 1).await;
-        assert_eq!(kept.unwrap(), format!(r#"{{"a":{{"n":2}},"b":{b}}}"#));
+        let stored = format!(r#"{{"a":[{}],"b":{b}}}"#, many(r#"{"n":1,"tags":[]}"#));
+        let kept = updated(&stored, |_: &mut Both| {}).await;
+        assert_eq!(kept.unwrap(), format!(r#"{{"a":[{}],"b":{b}}}"#, many(r#"{"n":1}"#)));
     }
 }
 
