@@ -128,14 +128,17 @@ impl<T: Serialize + DeserializeOwned> Typed<T> {
     /// by one that it has moved and edited, the new object gets the keys of its place. Give your type
     /// a map with `#[serde(flatten)]` if these keys must follow their value.
     ///
-    /// A stored key that `T` does not write may also be an alias, or a field that `T` omits. To tell
-    /// which, the update decodes the node once more for each such key; unknown keys of one name in
-    /// objects with the same fields count once. It is refused if that takes more than 256 MiB of text,
-    /// as 257 such keys do in a node of 1 MiB.
+    /// The update is also refused if `T` writes their object or array in another form, as a field does
+    /// that reads one object and writes a list.
+    ///
+    /// A stored key that `T` does not write is unknown, or it is an alias, lies below one, or is a field
+    /// that `T` omits. To tell which, the update decodes the node again for each such key. An unknown
+    /// key that recurs in objects with the same fields is usually tested only once. The update is
+    /// refused if these tests would decode more than 256 MiB, as with 257 keys in a node of 1 MiB.
     ///
     /// # Errors
     /// As [`Client::update`]; `InvalidData` if the data is not a `T` in JSON, if the new value
-    /// cannot be written as JSON, or if unknown keys cannot be kept. Nothing is written then.
+    /// cannot be written as JSON, or if the update is refused as above. Nothing is written then.
     ///
     /// # Cancel safety
     /// As [`Client::update`].

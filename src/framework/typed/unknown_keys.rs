@@ -16,8 +16,8 @@ use std::ops::Range;
 
 use serde::Serialize;
 use serde::de::{DeserializeOwned, Error as _};
-use serde_json::Error;
 use serde_json::value::RawValue;
+use serde_json::{Error, Value};
 
 /// A value that a known field refuses, or else writes again.
 const PROBE: &str = r#"[["znode-probe"]]"#;
@@ -77,7 +77,11 @@ pub(super) fn keep_unknown_keys<T: Serialize + DeserializeOwned>(
         arrivals,
         edits: Vec::new(),
     };
-    merge.value(stored, Some(before), Some(after))?;
+    if let Some(unknown) = merge.value(stored, Some(before), Some(after))?
+        && merge.arrivals.may_have_moved(before, Some(after))
+    {
+        return Err(uncertain(&unknown));
+    }
     merge.finish().map(String::into_bytes)
 }
 
@@ -94,12 +98,25 @@ impl Merge<'_> {
             return Ok(None);
         }
 
-        if let Some(stored) = object(stored) {
-            self.object(&stored, &before.and_then(object).unwrap_or_default(), after)
-        } else if let Some(stored) = array(stored) {
-            self.array(&stored, &before.and_then(array).unwrap_or_default(), after)
+        let found = if let Some(stored) = object(stored) {
+            // In a set, this place may now have another variant, with other fields.
+            let before = before
+                .and_then(object)
+                .filter(|before| after.is_some() || !has_other_tag(before, &stored));
+            self.object(&stored, &before.unwrap_or_default(), after)?
+        } else if let Some(elements) = array(stored)
+            && !before.is_some_and(|before| is_same_in_any_order(before.get(), stored.get()))
+        {
+            self.array(&elements, &before.and_then(array).unwrap_or_default(), after)?
         } else {
-            Ok(None)
+            None
+        };
+
+        // A type can read an object, and write it as an array or a string.
+        let is_reshaped = |before: &RawValue| before.get().get(..1) != stored.get().get(..1);
+        match found {
+            Some(unknown) if after.and(before).is_some_and(is_reshaped) => Err(uncertain(&unknown)),
+            found => Ok(found),
         }
     }
 
@@ -117,13 +134,7 @@ impl Merge<'_> {
             let old = before.get(key).copied();
             let new = after.as_ref().and_then(|after| after.get(key)).copied();
             let is_unknown = old.is_none() && self.is_unknown(key, value, before)?;
-            // An alias with nothing unknown below it needs no probes for its keys.
-            let is_renamed = || before.values().any(|known| known.get() == value.get());
-            let unknown = match old {
-                None if is_unknown => Some(key.clone()),
-                None if is_renamed() => None,
-                _ => self.value(value, old, new)?,
-            };
+            let unknown = if is_unknown { Some(key.clone()) } else { self.value(value, old, new)? };
             let Some(unknown) = unknown else { continue };
 
             if let Some(after) = &after {
@@ -186,8 +197,8 @@ impl Merge<'_> {
     /// Returns whether decoding ignores the stored `value` of a key, which the type has not written
     /// beside the `known` ones.
     ///
-    /// Two types can have keys of the same kind. So each key gets a probe of its own before it counts
-    /// as known, which erases it. If a key is wrongly kept and changes the value, `finish` notices.
+    /// Two types can write the same fields. So each key gets a probe of its own before it counts as
+    /// known, which erases it. If a key is wrongly kept and changes the value, `finish` notices.
     fn is_unknown(
         &mut self,
         key: &str,
@@ -227,10 +238,10 @@ impl Merge<'_> {
         }
         merged.push_str(&self.after[copied..]);
 
-        // The changed value may know a kept key. Only the lengths are compared, because a set or a map
-        // can have another order each time.
-        let len = |text| (self.recode)(text).map(|text| text.len()).ok();
-        if !self.edits.is_empty() && len(&merged) != len(self.after) {
+        // The changed value may know a kept key. If neither text decodes, that is not due to the key.
+        let recoded = |text| (self.recode)(text).unwrap_or_default();
+        if !self.edits.is_empty() && !is_same_in_any_order(&recoded(&merged), &recoded(self.after))
+        {
             return Err(Error::custom(
                 "the node has a key that the type does not know, and that would change the new \
                  value; erase the key with set_data",
@@ -270,16 +281,45 @@ impl<'a> Arrivals<'a> {
     }
 }
 
-/// Returns whether an object has other fields, and has changed what may be the tag of an enum: its
-/// first entry.
+/// Returns whether an object has another first field, or other fields and another tag.
 fn is_other_variant(before: &Object<'_>, after: &Object<'_>) -> bool {
-    let first = before.iter().min_by_key(|(_, value)| value.get().as_ptr());
-    let Some((key, old)) = first else { return false };
-    match after.get(key) {
-        Some(new) => {
-            old.get().starts_with('"') && old.get() != new.get() && !before.keys().eq(after.keys())
+    if first_key(before).is_some_and(|key| !after.contains_key(key)) {
+        return after.keys().any(|key| !before.contains_key(key));
+    }
+    has_other_tag(before, after) && !before.keys().eq(after.keys())
+}
+
+/// Returns whether `other` differs in what may be the tag of an enum: a string in the first field.
+fn has_other_tag(written: &Object<'_>, other: &Object<'_>) -> bool {
+    first_key(written).is_some_and(|key| {
+        let tag = written[key].get();
+        tag.starts_with('"') && other.get(key).is_some_and(|other| other.get() != tag)
+    })
+}
+
+fn first_key<'a>(object: &'a Object<'_>) -> Option<&'a String> {
+    object.iter().min_by_key(|(_, value)| value.get().as_ptr()).map(|(key, _)| key)
+}
+
+/// Compares two JSON texts. A set or a map can have another order each time that it is written.
+fn is_same_in_any_order(a: &str, b: &str) -> bool {
+    let sorted = |text| {
+        let mut value: Value = serde_json::from_str(text).ok()?;
+        value.sort_all_objects();
+        sort_arrays(&mut value);
+        Some(value)
+    };
+    a == b || sorted(a).is_some_and(|a| Some(a) == sorted(b))
+}
+
+fn sort_arrays(value: &mut Value) {
+    match value {
+        Value::Object(entries) => entries.values_mut().for_each(sort_arrays),
+        Value::Array(elements) => {
+            elements.iter_mut().for_each(sort_arrays);
+            elements.sort_by_cached_key(Value::to_string);
         }
-        None => after.keys().any(|key| !before.contains_key(key)),
+        _ => {}
     }
 }
 

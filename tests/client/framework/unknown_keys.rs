@@ -23,6 +23,20 @@ struct Account {
     logins: Count,
 }
 
+#[derive(Serialize, Deserialize)]
+struct Tagged {
+    n: u32,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    tags: Vec<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+enum OneOrMany {
+    Many(Vec<BTreeMap<String, u32>>),
+    One { n: u32 },
+}
+
 /// Returns the text of a node after an update, or `None` if that was refused.
 async fn updated<T: Serialize + DeserializeOwned>(
     stored: &str,
@@ -159,12 +173,6 @@ async fn only_keys_that_need_their_own_probe_count_towards_the_limit() {
 #[tokio::test]
 async fn key_that_one_type_omits_stays_in_another_type_with_the_same_fields() {
     #[derive(Serialize, Deserialize)]
-    struct Tagged {
-        n: u32,
-        #[serde(default, skip_serializing_if = "Vec::is_empty")]
-        tags: Vec<String>,
-    }
-    #[derive(Serialize, Deserialize)]
     struct Both {
         a: Vec<Tagged>,
         b: Count,
@@ -183,4 +191,101 @@ async fn alias_with_many_different_values_refuses_no_update() {
     let stored = (0..1000).map(|n| format!(r#"{{"old":{n}}}"#)).collect::<Vec<_>>().join(",");
     let renamed = updated(&format!("[{stored}]"), |_: &mut Vec<Count>| {}).await;
     assert_eq!(renamed.unwrap(), format!("[{}]", stored.replace("old", "n")));
+}
+
+#[tokio::test]
+async fn unknown_key_below_an_alias_is_found_although_a_sibling_knows_it() {
+    #[derive(Serialize, Deserialize)]
+    struct Both {
+        #[serde(alias = "old")]
+        a: Count,
+        b: Tagged,
+    }
+
+    let stored = r#"{"old":{"n":1,"tags":["new"]},"b":{"n":1,"tags":["new"]}}"#;
+    assert_eq!(updated(stored, |_: &mut Both| {}).await, None);
+}
+
+#[tokio::test]
+async fn kept_key_does_not_undo_the_change() {
+    #[derive(Deserialize)]
+    struct Stored {
+        n: Option<u32>,
+        legacy: Option<u32>,
+    }
+    #[derive(Serialize, Deserialize)]
+    #[serde(from = "Stored")]
+    struct Migrated {
+        n: Option<u32>,
+    }
+    impl From<Stored> for Migrated {
+        fn from(stored: Stored) -> Self {
+            Self { n: stored.legacy.or(stored.n) }
+        }
+    }
+    #[derive(Serialize, Deserialize)]
+    struct Both {
+        a: Count,
+        b: Migrated,
+    }
+
+    let stored = r#"{"a":{"n":1,"legacy":0},"b":{"legacy":5}}"#;
+    assert_eq!(updated(stored, |both: &mut Both| both.b.n = Some(6)).await, None);
+}
+
+#[tokio::test]
+async fn unknown_keys_refuse_a_type_that_writes_their_object_as_an_array() {
+    #[derive(Serialize, Deserialize)]
+    #[serde(from = "OneOrMany")]
+    struct List(Vec<BTreeMap<String, u32>>);
+    impl From<OneOrMany> for List {
+        fn from(stored: OneOrMany) -> Self {
+            match stored {
+                OneOrMany::Many(all) => Self(all),
+                OneOrMany::One { n } => Self(vec![[("n".to_owned(), n)].into()]),
+            }
+        }
+    }
+
+    let change = |_: &mut BTreeMap<String, List>| {};
+    assert_eq!(updated(r#"{"a":{"n":1}}"#, change).await.unwrap(), r#"{"a":[{"n":1}]}"#);
+    assert_eq!(updated(r#"{"a":{"n":1,"new":0}}"#, change).await, None);
+}
+
+#[tokio::test]
+async fn root_with_unknown_keys_is_not_moved() {
+    let wrap = |root: &mut _| *root = OneOrMany::Many(vec![[("n".to_owned(), 1)].into()]);
+    assert_eq!(updated(r#"{"n":1,"new":0}"#, wrap).await, None);
+}
+
+#[tokio::test]
+async fn unknown_key_in_a_set_stays_although_another_variant_knows_it() {
+    #[derive(Serialize, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
+    #[serde(tag = "type")]
+    enum Step {
+        Call { timeout: u32 },
+        Send { port: u32 },
+    }
+
+    let stored = r#"[{"type":"Send","port":1,"timeout":9},{"type":"Call","timeout":2}]"#;
+    assert_eq!(updated(stored, |_: &mut BTreeSet<Step>| {}).await.unwrap(), stored);
+}
+
+#[tokio::test]
+async fn large_set_in_another_order_refuses_no_update() {
+    #[derive(Serialize, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
+    struct Host {
+        name: String,
+    }
+
+    let hosts = (0..10_000).rev().map(|n| format!(r#"{{"name": "{n:04}"}}"#));
+    let stored = format!("[{}]", hosts.collect::<Vec<_>>().join(","));
+    let kept = updated(&stored, |_: &mut BTreeSet<Host>| {}).await.unwrap();
+    assert!(kept.starts_with(r#"[{"name":"0000"},{"name":"0001"}"#));
+}
+
+#[tokio::test]
+async fn deeply_nested_unknown_key_stays() {
+    let stored = format!(r#"[{{"n":1,"new":{}{}}}]"#, "[".repeat(100_000), "]".repeat(100_000));
+    assert!(updated(&stored, |_: &mut Vec<Count>| {}).await == Some(stored.clone()));
 }
