@@ -115,7 +115,8 @@ impl<T: Serialize + DeserializeOwned> Typed<T> {
     ///
     /// Keys that `T` does not have stay in the node, such as the fields of a newer version of the
     /// application. They belong to the object at their place in the JSON, and go only with that
-    /// object. If their place is no longer certain, the update is refused. That is so if `change`
+    /// object, also if `T` now omits it because of `skip_serializing_if`. If their place is no longer
+    /// certain, the update is refused. That is so if `change`
     ///
     /// - changes the elements of their array, other than by appending or by clearing it;
     /// - puts their object, or one that equals it, at another place, or removes it and adds another

@@ -99,11 +99,7 @@ impl Merge<'_> {
         }
 
         let found = if let Some(stored) = object(stored) {
-            // In a set, this place may now have another variant, with other fields.
-            let before = before
-                .and_then(object)
-                .filter(|before| after.is_some() || !has_other_tag(before, &stored));
-            self.object(&stored, &before.unwrap_or_default(), after)?
+            self.object(&stored, &before.and_then(object).unwrap_or_default(), after)?
         } else if let Some(elements) = array(stored)
             && !before.is_some_and(|before| is_same_in_any_order(before.get(), stored.get()))
         {
@@ -134,7 +130,11 @@ impl Merge<'_> {
             let old = before.get(key).copied();
             let new = after.as_ref().and_then(|after| after.get(key)).copied();
             let is_unknown = old.is_none() && self.is_unknown(key, value, before)?;
-            let unknown = if is_unknown { Some(key.clone()) } else { self.value(value, old, new)? };
+            let unknown = match old {
+                None if is_unknown => Some(key.clone()),
+                None if is_renamed(value, stored, before) => None,
+                _ => self.value(value, old, new)?,
+            };
             let Some(unknown) = unknown else { continue };
 
             if let Some(after) = &after {
@@ -171,8 +171,8 @@ impl Merge<'_> {
         after: Option<&RawValue>,
     ) -> Result<Option<String>, Error> {
         let mut found = None;
-        for (index, element) in stored.iter().enumerate() {
-            found = self.value(element, before.get(index).copied(), None)?;
+        for (element, before) in stored.iter().zip(counterparts(stored, before)) {
+            found = self.value(element, before, None)?;
             if found.is_some() {
                 break;
             }
@@ -281,24 +281,52 @@ impl<'a> Arrivals<'a> {
     }
 }
 
-/// Returns whether an object has another first field, or other fields and another tag.
-fn is_other_variant(before: &Object<'_>, after: &Object<'_>) -> bool {
-    if first_key(before).is_some_and(|key| !after.contains_key(key)) {
-        return after.keys().any(|key| !before.contains_key(key));
-    }
-    has_other_tag(before, after) && !before.keys().eq(after.keys())
+/// Returns whether the type has written the text of an alias unchanged under another key. No key below
+/// that alias then needs a probe.
+fn is_renamed(value: &RawValue, stored: &Object<'_>, before: &Object<'_>) -> bool {
+    let copies_only_in = |one: &Object<'_>, other: &Object<'_>| {
+        let copies = one.iter().filter(|(_, copy)| copy.get() == value.get());
+        copies.filter(|(key, _)| !other.contains_key(*key)).count()
+    };
+    copies_only_in(before, stored) >= copies_only_in(stored, before)
 }
 
-/// Returns whether `other` differs in what may be the tag of an enum: a string in the first field.
-fn has_other_tag(written: &Object<'_>, other: &Object<'_>) -> bool {
-    first_key(written).is_some_and(|key| {
-        let tag = written[key].get();
-        tag.starts_with('"') && other.get(key).is_some_and(|other| other.get() != tag)
+/// Returns, for each stored element, a written one that has its type.
+///
+/// A set may have another variant at the same index. So an element with the same first field is
+/// preferred, because that is the tag of an enum, or often the name of a struct's value.
+fn counterparts<'a>(
+    stored: &[&RawValue],
+    before: &[&'a RawValue],
+) -> impl Iterator<Item = Option<&'a RawValue>> {
+    let first_field = |element| first_entry(&object(element)?);
+    let by_first_field: BTreeMap<_, _> =
+        before.iter().filter_map(|&element| Some((first_field(element)?, element))).collect();
+
+    stored.iter().enumerate().map(move |(index, element)| {
+        let fields = object(element).unwrap_or_default();
+        let mut fields = fields.iter().map(|(key, value)| (key.clone(), value.get()));
+        let at_index = before.get(index).copied();
+        match at_index.and_then(first_field) {
+            Some(first) if fields.clone().any(|field| field == first) => at_index,
+            _ => fields.find_map(|field| by_first_field.get(&field).copied()).or(at_index),
+        }
     })
 }
 
-fn first_key<'a>(object: &'a Object<'_>) -> Option<&'a String> {
-    object.iter().min_by_key(|(_, value)| value.get().as_ptr()).map(|(key, _)| key)
+/// Returns whether an object has other fields, and has changed what may be the tag of an enum: its
+/// first entry.
+fn is_other_variant(before: &Object<'_>, after: &Object<'_>) -> bool {
+    let Some((key, old)) = first_entry(before) else { return false };
+    match after.get(&key) {
+        Some(new) => old.starts_with('"') && old != new.get() && !before.keys().eq(after.keys()),
+        None => after.keys().any(|key| !before.contains_key(key)),
+    }
+}
+
+fn first_entry<'a>(object: &Object<'a>) -> Option<(String, &'a str)> {
+    let (key, value) = object.iter().min_by_key(|(_, value)| value.get().as_ptr())?;
+    Some((key.clone(), value.get()))
 }
 
 /// Compares two JSON texts. A set or a map can have another order each time that it is written.

@@ -276,12 +276,48 @@ async fn large_set_in_another_order_refuses_no_update() {
     #[derive(Serialize, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
     struct Host {
         name: String,
+        zone: Option<u8>,
     }
 
-    let hosts = (0..10_000).rev().map(|n| format!(r#"{{"name": "{n:04}"}}"#));
-    let stored = format!("[{}]", hosts.collect::<Vec<_>>().join(","));
-    let kept = updated(&stored, |_: &mut BTreeSet<Host>| {}).await.unwrap();
-    assert!(kept.starts_with(r#"[{"name":"0000"},{"name":"0001"}"#));
+    for zone in [r#", "zone": null"#, ""] {
+        let hosts = (0..5000).rev().map(|n| format!(r#"{{"name": "{n:04}"{zone}}}"#));
+        let stored = format!("[{}]", hosts.collect::<Vec<_>>().join(","));
+        let kept = updated(&stored, |_: &mut BTreeSet<Host>| {}).await.unwrap();
+        assert!(kept.starts_with(r#"[{"name":"0000","zone":null},{"name":"0001""#));
+    }
+}
+
+#[tokio::test]
+async fn flattened_option_refuses_no_update() {
+    #[derive(Serialize, Deserialize)]
+    struct Host {
+        name: String,
+        zone: Option<u8>,
+        #[serde(flatten)]
+        count: Option<Small>,
+    }
+    #[derive(Serialize, Deserialize)]
+    struct Small {
+        n: u8,
+    }
+    #[derive(Serialize, Deserialize)]
+    struct Renamed {
+        #[serde(alias = "old")]
+        host: Host,
+    }
+
+    let change = |all: &mut Vec<Host>| all[0].zone = Some(2);
+    let kept = updated(r#"[{"name":"z\u00fcrich","n":1}]"#, change).await;
+    assert_eq!(kept.unwrap(), r#"[{"name":"zürich","zone":2,"n":1}]"#);
+
+    let kept = updated(r#"{"old":{"name":"a","zone":2,"n":1}}"#, |_: &mut Renamed| {}).await;
+    assert_eq!(kept.unwrap(), r#"{"host":{"name":"a","zone":2,"n":1}}"#);
+}
+
+#[tokio::test]
+async fn update_changes_no_other_floating_point_number() {
+    let kept = updated("[0.40218645676711196]", |all: &mut Vec<f64>| all.push(0.5)).await;
+    assert_eq!(kept.unwrap(), "[0.40218645676711196,0.5]");
 }
 
 #[tokio::test]
