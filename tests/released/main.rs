@@ -18,8 +18,8 @@ use znode::path::{decode_key, encode_key};
 use znode::proto::OpCode;
 use znode::{Acl, Client, ConnectOptions, Quota, TappedFrame, TappedKind, Version, WireTap};
 use znode_recipes::{
-    AtomicValue, Configuration, Counter, HotStandby, Partitioner, PeriodicJob, Queue, Semaphore,
-    ShardedQueue, SimpleQueue, TtlNode, TwoPhaseCommit, UniqueIds,
+    AtomicValue, Configuration, Counter, HotStandby, Partitioner, PeriodicJob, Queue,
+    ReadWriteLock, Semaphore, ShardedQueue, SimpleQueue, TtlNode, TwoPhaseCommit, UniqueIds,
 };
 use znode_testing::{InstanceSpec, TestingServer};
 use znode_tests::support::{after_all_releases, if_free, soon};
@@ -147,11 +147,18 @@ async fn data_stored_by_0_2_0_can_still_be_used() {
 async fn data_stored_by_a577793f_can_still_be_used() {
     open("a577793f", async |client| {
         check_since_0_2_0(client).await;
-        // The ACL of this container has a second writer, without ADMIN.
-        let path = "/marked/two-writers";
-        client.set_data(path, "lost", Version::ANY).await.unwrap_err();
-        client.update(path, |_| "first").await.unwrap();
-        client.set_data(path, "second", Version::ANY).await.unwrap();
+        check_container_with_two_writers(client).await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn data_stored_by_0_3_0_can_still_be_used() {
+    open("0.3.0", async |client| {
+        check_since_0_2_0(client).await;
+        check_container_with_two_writers(client).await;
+        check_held_locks(client).await;
+        check_tree(client, include_str!("stored/0.3.0/tree.txt")).await;
     })
     .await;
 }
@@ -272,6 +279,23 @@ async fn check_marked_containers(client: &Client) {
         client.update(&path, |_| "first").await.unwrap();
         client.set_data(&path, "second", Version::ANY).await.unwrap();
         assert!(client.exists(&format!("{path}/znode-anchor")).await.unwrap().is_some(), "{name}");
+    }
+}
+
+/// Checks a container whose ACL has a second writer, without ADMIN.
+async fn check_container_with_two_writers(client: &Client) {
+    let path = "/marked/two-writers";
+    client.set_data(path, "lost", Version::ANY).await.unwrap_err();
+    client.update(path, |_| "first").await.unwrap();
+    client.set_data(path, "second", Version::ANY).await.unwrap();
+}
+
+/// Checks that a crashed writer still holds its lock, and a downgraded one admits only readers.
+async fn check_held_locks(client: &Client) {
+    for (path, admits_readers) in [("/held/written", false), ("/held/downgraded", true)] {
+        let lock = ReadWriteLock::new(client, path);
+        assert!(if_free(lock.try_write()).await.unwrap().is_none(), "{path}");
+        assert_eq!(if_free(lock.try_read()).await.unwrap().is_some(), admits_readers, "{path}");
     }
 }
 

@@ -52,6 +52,8 @@ async fn exports_of_released_revisions_can_be_imported_and_compared() {
         ("3620c510/export-no-acl", Acl::open()),
         ("0.2.0/export", Acl::read_only()),
         ("0.2.0/export-no-acl", Acl::open()),
+        ("0.3.0/export", Acl::read_only()),
+        ("0.3.0/export-no-acl", Acl::open()),
     ] {
         let file = test_file(&format!("released/stored/{name}.jsonl"));
         let exported = fs::read(file).unwrap();
@@ -78,7 +80,7 @@ async fn null_data_and_the_counter_in_exports_of_released_revisions_are_restored
     for revision in [
         "53683d97", "0a5a0450", "bd513e01", "10b30d1b", "9be6f913", "9d23ec4e", "12d8f5fe",
         "e504f394", "cf19380b", "498c256a", "1d792261", "af1d7054", "a7ed5f22", "3620c510",
-        "0.2.0",
+        "0.2.0", "0.3.0",
     ] {
         let file = test_file(&format!("released/stored/{revision}/export-numbered.jsonl"));
         let fixture = Fixture::start().await;
@@ -166,6 +168,11 @@ async fn imports_that_0_2_0_has_left_unfinished_are_completed() {
     complete_imports("0.2.0", "~ /a (acl)\n~ /c (acl)\n").await;
 }
 
+#[tokio::test]
+async fn imports_that_0_3_0_has_left_unfinished_are_completed() {
+    complete_imports("0.3.0", "~ /a (acl)\n~ /c (acl)\n").await;
+}
+
 #[cfg(unix)]
 #[tokio::test]
 async fn cooldown_that_10b30d1b_has_recorded_still_counts() {
@@ -236,6 +243,12 @@ async fn cooldown_that_3620c510_has_recorded_still_counts() {
 #[tokio::test]
 async fn cooldown_that_0_2_0_has_recorded_still_counts() {
     check_cooldown("0.2.0").await;
+}
+
+#[cfg(unix)]
+#[tokio::test]
+async fn cooldown_that_0_3_0_has_recorded_still_counts() {
+    check_cooldown("0.3.0").await;
 }
 
 #[cfg(unix)]

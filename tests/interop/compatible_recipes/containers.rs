@@ -1,5 +1,5 @@
 //! A record above locks, which this client and a released revision both write. Its ACL has a second
-//! writer without ADMIN, for which the two mark a container differently.
+//! writer without ADMIN. Each of the two must understand the marks that the other gives a container.
 
 use znode::{Acl, Perms, Version};
 use znode_recipes::Mutex;
@@ -10,7 +10,7 @@ use super::worker::Others;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a program of a released revision"]
-async fn release_writes_a_container_with_its_anchor_or_is_refused() {
+async fn release_writes_a_container_with_its_anchor() {
     let second_writer = Acl::new(Perms::READ | Perms::WRITE, "ip", "192.0.2.1").unwrap();
     let mut fixture = Fixture::open().await;
     while let Some(parent) = fixture.next_path() {
@@ -25,12 +25,11 @@ async fn release_writes_a_container_with_its_anchor_or_is_refused() {
             }
             let _guard = soon(Mutex::new(&client, format!("{path}/new")).lock()).await.unwrap();
 
-            let is_refused = worker.run("old").await == ["refused"];
-            assert_eq!(is_refused, is_ours);
-            soon(client.update(&path, |_| "new")).await.unwrap();
-            soon(client.set_data(&path, "plain", Version::ANY)).await.unwrap();
             assert_eq!(worker.run("old").await, [""; 0]);
             assert!(soon(client.exists(&format!("{path}/znode-anchor"))).await.unwrap().is_some());
+            soon(client.set_data(&path, "plain", Version::ANY)).await.unwrap();
+            soon(client.update(&path, |_| "new")).await.unwrap();
+            assert_eq!(worker.run("old").await, [""; 0]);
         }
     }
 }

@@ -2,6 +2,7 @@
 //! compiles this program with the last release.
 
 mod since_0_2_0;
+mod since_0_3_0;
 mod since_0a5a0450;
 mod since_0d719cc9;
 mod since_10b30d1b;
@@ -42,6 +43,8 @@ async fn main() -> Result<(), Error> {
     since_0_2_0::write_ttl_node(&client).await?;
     since_0_2_0::write_signature(&servers).await?;
     since_0_2_0::write_tree(&client, directory.as_ref()).await?;
+    since_0_3_0::write_container(&client).await?;
+    since_0_3_0::write_locks(&servers).await?;
     since_bd513e01::write_turns(&client, &server.connect_string()).await?;
     client.close().await?;
     server.stop().await;

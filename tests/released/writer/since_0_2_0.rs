@@ -21,10 +21,6 @@ pub async fn write_containers(client: &Client) -> Result<(), Error> {
         let child = format!("/marked/{name}/child");
         client.create_with_parents(&child, "", CreateMode::Persistent, Parents::Container).await?;
     }
-    let second_writer = Acl::new(Perms::READ | Perms::WRITE, "ip", "192.0.2.1")?;
-    let two_writers = client.with_default_acl(vec![Acl::open(), second_writer]);
-    let (child, mode) = ("/marked/two-writers/child", CreateMode::Persistent);
-    two_writers.create_with_parents(child, "", mode, Parents::Container).await?;
     client.create_or_set("/marked/written", "kept", CreateMode::Persistent).await?;
     Ok(())
 }
