@@ -57,14 +57,25 @@ fn replayed_log_while_committing(text: &str) -> bool {
     let mut found = found.peekable();
     found.peek().is_some()
         && found.all(|at| {
-            let near = &lines[at.saturating_sub(15)..lines.len().min(at + 15)];
+            let near = &lines[at..lines.len().min(at + 15)];
             // On a busy machine, the server logs many lines until it has read its log.
             let before = lines[..at].iter().rev().find_map(|line| Milestone::of(line));
             let after = lines[at..].iter().find_map(|line| Milestone::of(line));
             let is_loading =
                 (before, after) == (Some(Milestone::Shutdown), Some(Milestone::Loaded));
-            is_loading || near.iter().any(|line| Milestone::of(line) == Some(Milestone::Loaded))
+            is_loading
+                || near.iter().any(|line| Milestone::of(line) == Some(Milestone::Loaded))
+                || commits_after_loading(&lines[..at])
         })
+}
+
+/// Returns whether the server has read its log again, while the thread that applies its commits has
+/// not ended yet. `CommitProcessor.shutdown` does not wait for that thread.
+fn commits_after_loading(lines: &[&str]) -> bool {
+    let mut parts = lines.rsplit(|line| line.ends_with("CommitProcessor: Shutting down"));
+    let (Some(since), Some(_)) = (parts.next(), parts.next()) else { return false };
+    since.iter().any(|line| Milestone::of(line) == Some(Milestone::Loaded))
+        && !since.iter().any(|line| line.ends_with("CommitProcessor exited loop!"))
 }
 
 /// A step that Apache's follower logs between the loss of its leader and its next role.
@@ -107,6 +118,8 @@ mod tests {
     const WRONG: &str = "ERROR DataTree: Digests are not matching. Value is Zxid.";
     const LOADED: &str = "INFO FileTxnSnapLog: 12 txns loaded in 3 ms";
     const LOOKING: &str = "WARN QuorumPeer: PeerState set to LOOKING";
+    const STOPPING: &str = "INFO CommitProcessor: Shutting down";
+    const STOPPED: &str = "INFO CommitProcessor: CommitProcessor exited loop!";
 
     /// Returns a log in which many other lines separate these lines.
     fn log_with(lines: &[&str]) -> String {
@@ -119,14 +132,22 @@ mod tests {
     }
 
     #[test]
+    fn mismatch_of_a_commit_that_the_reloaded_log_has_overtaken_is_harmless() {
+        let lines = [SHUTDOWN, STOPPING, LOADED, LOOKING, WRONG, STOPPED];
+        assert!(replayed_log_while_committing(&log_with(&lines)));
+    }
+
+    #[test]
     fn mismatch_at_any_other_time_is_an_error() {
-        let logs: [&[&str]; 5] = [
+        let logs: [&[&str]; 7] = [
             &[WRONG, SHUTDOWN, LOADED],
             &[SHUTDOWN, LOADED, WRONG, LOADED],
             // A follower that has not begun to serve shuts down without reading its log.
             &[SHUTDOWN, LOOKING, WRONG, LOADED],
             &[SHUTDOWN, WRONG, LOOKING, LOADED],
             &[SHUTDOWN, WRONG, LOADED, LOOKING, WRONG],
+            &[SHUTDOWN, STOPPING, LOADED, STOPPED, WRONG],
+            &[SHUTDOWN, STOPPING, LOOKING, WRONG, STOPPED],
         ];
         for lines in logs {
             assert!(!replayed_log_while_committing(&log_with(lines)), "{lines:?}");
