@@ -207,6 +207,20 @@ async fn unknown_key_below_an_alias_is_found_although_a_sibling_knows_it() {
 }
 
 #[tokio::test]
+async fn unknown_key_below_an_alias_is_found_although_another_alias_has_the_same_text() {
+    #[derive(Serialize, Deserialize)]
+    struct Both {
+        #[serde(alias = "x")]
+        a: Count,
+        #[serde(alias = "y")]
+        b: Tagged,
+    }
+
+    let stored = r#"{"x":{"n":1,"tags":["new"]},"y":{"n":1,"tags":["new"]}}"#;
+    assert_eq!(updated(stored, |_: &mut Both| {}).await, None);
+}
+
+#[tokio::test]
 async fn kept_key_does_not_undo_the_change() {
     #[derive(Deserialize)]
     struct Stored {
@@ -285,6 +299,24 @@ async fn large_set_in_another_order_refuses_no_update() {
         let kept = updated(&stored, |_: &mut BTreeSet<Host>| {}).await.unwrap();
         assert!(kept.starts_with(r#"[{"name":"0000","zone":null},{"name":"0001""#));
     }
+}
+
+#[tokio::test]
+async fn large_set_with_equal_first_fields_refuses_no_update() {
+    #[derive(Serialize, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
+    struct Host {
+        zone: u8,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        id: Option<u32>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        port: Option<u32>,
+    }
+
+    // The set writes the hosts with a port first, so each index gets a host with the other key.
+    let hosts = |key| (0..2500).map(move |n| format!(r#"{{"zone":0,"{key}":{n}}}"#));
+    let list = |first, second| hosts(first).chain(hosts(second)).collect::<Vec<_>>().join(",");
+    let kept = updated(&format!("[{}]", list("id", "port")), |_: &mut BTreeSet<Host>| {}).await;
+    assert!(kept == Some(format!("[{}]", list("port", "id"))));
 }
 
 #[tokio::test]

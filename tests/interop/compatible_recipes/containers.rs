@@ -10,7 +10,7 @@ use super::worker::Others;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a program of a released revision"]
-async fn release_writes_a_container_with_its_anchor() {
+async fn release_and_this_client_anchor_each_others_containers() {
     let second_writer = Acl::new(Perms::READ | Perms::WRITE, "ip", "192.0.2.1").unwrap();
     let mut fixture = Fixture::open().await;
     while let Some(parent) = fixture.next_path() {
@@ -25,10 +25,14 @@ async fn release_writes_a_container_with_its_anchor() {
             }
             let _guard = soon(Mutex::new(&client, format!("{path}/new")).lock()).await.unwrap();
 
-            assert_eq!(worker.run("old").await, [""; 0]);
+            // The first write is that of the one who has not created the container.
+            if is_ours {
+                assert_eq!(worker.run("old").await, [""; 0]);
+            } else {
+                soon(client.update(&path, |_| "new")).await.unwrap();
+            }
             assert!(soon(client.exists(&format!("{path}/znode-anchor"))).await.unwrap().is_some());
             soon(client.set_data(&path, "plain", Version::ANY)).await.unwrap();
-            soon(client.update(&path, |_| "new")).await.unwrap();
             assert_eq!(worker.run("old").await, [""; 0]);
         }
     }
