@@ -114,9 +114,10 @@ impl<T: Serialize + DeserializeOwned> Typed<T> {
     /// does. If another client has written first, reads the value again and calls `change` again.
     ///
     /// Keys that `T` does not have stay in the node, such as the fields of a newer version of the
-    /// application. They belong to the object at their place in the JSON, and go only with that
-    /// object, also if `T` now omits it because of `skip_serializing_if`. If their place is no longer
-    /// certain, the update is refused. That is so if `change`
+    /// application. They belong to the object at their place in the JSON, and are removed only with
+    /// that object. An object that `skip_serializing_if` omits after the change counts as removed.
+    ///
+    /// If the place of these keys is no longer certain, the update is refused. That is so if `change`
     ///
     /// - changes the elements of their array, other than by appending or by clearing it;
     /// - puts their object, or one that equals it, at another place, or removes it and adds another

@@ -291,10 +291,11 @@ fn is_renamed(value: &RawValue, stored: &Object<'_>, before: &Object<'_>) -> boo
     copies_only_in(before, stored) >= copies_only_in(stored, before)
 }
 
-/// Returns, for each stored element, a written one that has its type.
+/// Returns, for each stored element, the element of `before` to compare it with.
 ///
-/// A set may have another variant at the same index. So an element with the same first field is
-/// preferred, because that is the tag of an enum, or often the name of a struct's value.
+/// A set writes its elements in another order, so the same index may have another variant of an enum.
+/// An element with the same first field is preferred: that field is an enum's tag, and often names a
+/// struct.
 fn counterparts<'a>(
     stored: &[&RawValue],
     before: &[&'a RawValue],
